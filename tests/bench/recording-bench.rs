@@ -188,10 +188,7 @@ fn measure_copy(world: &World, len: usize) -> Result<(), Box<dyn Error>> {
         }
         until("all recordings are stored", || {
             let sessions = world.auditor.list(&[]);
-            sessions
-                .iter()
-                .all(|session| !session["end"].is_null())
-                .then_some(())
+            sessions.iter().all(|session| !session["end"].is_null())
         });
         let stored = directory_size(&world.dir.join("store"))? - stored_before;
         let stored_per_byte = stored as f64 / (COPY_ROUNDS * len) as f64;

@@ -172,7 +172,7 @@ fn revoke(
     let mut watch = alice.start_kubectl(&["get", "pods", "--watch"]);
     until("the watch is open", || {
         let one_open_request = "gatepass_gateway_open_requests 1\n";
-        issuer.metrics().contains(one_open_request).then_some(())
+        issuer.metrics().contains(one_open_request)
     });
     print_line(format!(
         "   $ kubectl gatepass revoke --user alice --block --reason '{REASON}'"

@@ -89,7 +89,7 @@ pub(crate) fn allow_revoking(cluster: &Cluster, group: &str) {
             "--as-group",
             group,
         ];
-        cluster.admin(&review).status.success().then_some(())
+        cluster.admin(&review).status.success()
     });
 }
 
@@ -198,7 +198,7 @@ fn one_command_onboards_and_offboards_in_three_clusters() {
     let watches =
         NAMES.map(|name| alice.start_kubectl(&["--context", name, "get", "pods", "--watch"]));
     until("the watches are open", || {
-        (open_requests(&bob, "alice") == [1, 1, 1]).then_some(())
+        open_requests(&bob, "alice") == [1, 1, 1]
     });
     let revoke =
         "kubectl gatepass revoke --user alice --block --reason \"it's over\" --all-contexts";

@@ -266,7 +266,7 @@ fn reinstall(installation: &Installation) {
     installation
         .run(r#"kubectl --namespace gatepass patch secret gatepass-keys --patch '{"data": null}'"#);
     until("a replica restores the keys", || {
-        (installation.keys()["ca.key"] == keys["ca.key"]).then_some(())
+        installation.keys()["ca.key"] == keys["ca.key"]
     });
 
     let keys = installation.keys();
@@ -362,7 +362,7 @@ fn delete_the_secret(installation: &Installation) {
          helm upgrade gatepass deploy/chart --namespace gatepass --values {VALUES_FILE}"
     ));
     until("a replica restores the keys", || {
-        (installation.keys() == keys).then_some(())
+        installation.keys() == keys
     });
 }
 
@@ -373,12 +373,9 @@ fn install_unusable_keys(installation: &Installation) {
     );
 
     until("a replica restores the keys", || {
-        (installation.keys() == keys).then_some(())
+        installation.keys() == keys
     });
     until("the check reports it", || {
-        installation
-            .check()
-            .contains("refused a change")
-            .then_some(())
+        installation.check().contains("refused a change")
     });
 }

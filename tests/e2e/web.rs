@@ -103,9 +103,7 @@ fn revocation_closes_dashboard_streams() {
         &json!({"target": {"user": "rita"}, "reason": "laptop <b>stolen"}),
     );
     let revoked_at = Instant::now();
-    until("all streams are closed", || {
-        (fixture.open_requests() == 0).then_some(())
-    });
+    until("all streams are closed", || fixture.open_requests() == 0);
     assert_no_long_delay("the browser's streams are closed", revoked_at.elapsed());
     for tab in [&list_tab, &log_tab, &shell_tab] {
         tab.wait_for_text("Access was revoked: laptop <b>stolen");
@@ -132,9 +130,7 @@ fn dashboard_works_behind_terminating_proxy() {
         open_shell(&list_tab, &fixture.issuer.url),
     );
     node_with_shop().revoke("web-nina", &json!({"target": {"user": "nina"}}));
-    until("all streams are closed", || {
-        (fixture.open_requests() == 0).then_some(())
-    });
+    until("all streams are closed", || fixture.open_requests() == 0);
     list_tab.wait_for_text("Access was revoked");
 }
 
@@ -156,16 +152,13 @@ fn expired_cookie_reloads_page_unless_shell_is_open() {
             .open(&fixture.url("/v1/people"))
             .wait_for_text("Access denied")
             .contains("permission to revoke")
-            .then_some(())
     });
     fixture
         .idp
         .set_user("hugo", &json!({"groups": ["shop", "only-for-kubectl"]}));
     let hugo = fixture.machine("hugo");
     let mut watch = hugo.start_kubectl(&["get", "pods", "-n", "shop", "--watch"]);
-    until("the watch is open", || {
-        (fixture.open_requests() == 1).then_some(())
-    });
+    until("the watch is open", || fixture.open_requests() == 1);
     fixture.idp.set_user("hugo", &json!({"groups": ["shop"]}));
     list_tab
         .open(&fixture.url("/ui/c/main/pods?namespace=shop"))
@@ -184,9 +177,7 @@ fn expired_cookie_reloads_page_unless_shell_is_open() {
         .type_keys("echo $((6 * 8))th\n")
         .wait_for_text("48th");
     shell_tab.open("about:blank");
-    until("the page is loaded again", || {
-        (list_tab.load_count() > loads).then_some(())
-    });
+    until("the page is loaded again", || list_tab.load_count() > loads);
     list_tab.wait_for_text("till");
     assert_eq!(
         (
@@ -214,9 +205,7 @@ fn browser_session_does_not_affect_kubectl() {
         fixture.idp.set_user("kurt", &json!({"groups": ["shop"]}));
         let kurt = fixture.machine("kurt");
         let mut watch = kurt.start_kubectl(&["get", "pods", "-n", "shop", "--watch"]);
-        until("the watch is open", || {
-            (fixture.open_requests() == 1).then_some(())
-        });
+        until("the watch is open", || fixture.open_requests() == 1);
 
         let tab = fixture.browser("kurt", "shop", "/ui/c/main/pods?namespace=shop");
         tab.wait_for_text("till");
@@ -296,13 +285,12 @@ fn active_users_page_lists_and_revokes_across_replicas() {
     let carol = fixture.browser("carol", "security", "/v1/people");
     let page_url = format!("{}/v1/people", other_replica.direct_url);
     until("both logs are open", || {
-        (carol
+        carol
             .open(&page_url)
             .wait_for_text("Active users")
             .matches("log of shop/till")
             .count()
-            == 2)
-            .then_some(())
+            == 2
     });
 
     let auditor = fixture.browser("audrey", "auditors", "/v1/people");
@@ -363,7 +351,7 @@ fn active_users_page_lists_and_revokes_across_replicas() {
     let ida = fixture.machine("ida");
     until("a user who was not listed is blocked", || {
         let output = ida.kubectl(&["get", "pods", "-n", "shop"]);
-        output.stderr.contains("ended by carol").then_some(())
+        output.stderr.contains("ended by carol")
     });
 
     pia_logs.press("\x03");

@@ -363,6 +363,7 @@ impl ServeProcess {
         )
     }
 
+    #[track_caller]
     fn wait_until_ready(&mut self) {
         let http = Http::plain();
         until("the issuer is ready (see its log)", || {
@@ -371,7 +372,7 @@ impl ServeProcess {
                 "gatepass-issuer exited: see {}.log",
                 self.path_stem.display()
             );
-            http.responds_ok(&self.readiness_url).then_some(())
+            http.responds_ok(&self.readiness_url)
         });
     }
 
@@ -506,12 +507,11 @@ impl Issuer {
 
     /// Waits until requests to `url` reach the issuer, because Traefik listens before it has loaded
     /// its routes.
+    #[track_caller]
     pub fn wait_for_public_url(&self) {
         let url = format!("{}/v1/cluster", self.url);
         until("the proxy forwards requests", || {
-            Http::trusting(&self.serving_ca)
-                .responds_ok(&url)
-                .then_some(())
+            Http::trusting(&self.serving_ca).responds_ok(&url)
         });
     }
 

@@ -92,6 +92,7 @@ impl Auditor {
 
     /// Waits until the recording whose command has the argument `label` is complete. Returns its ID
     /// and its entry in the list.
+    #[track_caller]
     pub fn wait_for_end(&self, label: &str) -> (String, Value) {
         let session = until("the recording has ended", || {
             self.find(label).filter(|session| !session["end"].is_null())
@@ -146,9 +147,7 @@ impl Bucket {
         );
         let endpoint = format!("http://127.0.0.1:{}", ports[3][0]);
         until("SeaweedFS listens", || {
-            Http::plain()
-                .responds_ok(&format!("{endpoint}/healthz"))
-                .then_some(())
+            Http::plain().responds_ok(&format!("{endpoint}/healthz"))
         });
         let bucket = Self {
             url: format!("s3://shells/prod?region=us-east-1&endpoint={endpoint}"),
@@ -160,7 +159,6 @@ impl Bucket {
             bucket
                 .shell("s3.bucket.create -name shells")
                 .contains("created bucket")
-                .then_some(())
         });
         bucket
     }
@@ -175,7 +173,6 @@ impl Bucket {
         until("the quota applies", || {
             self.shell(&commands)
                 .contains(&format!("shells to {expected_state}"))
-                .then_some(())
         });
     }
 

@@ -116,9 +116,7 @@ pub(crate) fn watches(world: &World) -> io::Result<()> {
     let seconds = elapsed_seconds(|| {
         within(TIMEOUT, "all watches are closed", || {
             let metrics = world.issuer.metrics();
-            metrics
-                .contains("gatepass_gateway_open_requests 0\n")
-                .then_some(())
+            metrics.contains("gatepass_gateway_open_requests 0\n")
         });
     });
     print_line(format!(

@@ -120,7 +120,7 @@ fn revoke(scenario: &Scenario, name: &str, machine: &Machine) {
         let applied = scenario
             .node
             .admin(&["apply", "-f", &file.display().to_string()]);
-        applied.status.success().then_some(())
+        applied.status.success()
     });
 }
 

@@ -91,7 +91,7 @@ fn fails_unless_the_group_is_bound_to_a_role() {
     admin("create clusterrolebinding alice --clusterrole=cluster-admin --user=alice");
     until("the binding takes effect", || {
         let can_i = cluster.admin(&["auth", "can-i", "list", "clusterrolebindings", "--as=alice"]);
-        can_i.status.success().then_some(())
+        can_i.status.success()
     });
     site.assert_drills_fail(UNBOUND);
     for quorum in &site.quorums {

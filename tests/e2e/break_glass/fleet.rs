@@ -218,9 +218,7 @@ fn one_ceremony_opens_two_of_three_clusters() {
         assert_eq!(grant["holders"], json!(["alice", "bob"]));
         assert_eq!(grant["issuers"], json!(listed));
         assert_eq!(grant["credentialId"], id);
-        until("kubectl's request is recorded", || {
-            (issuer.audit().len() > 1).then_some(())
-        });
+        until("kubectl's request is recorded", || issuer.audit().len() > 1);
         assert_eq!(sessions_without_evidence(issuer), "");
     }
 
@@ -269,10 +267,7 @@ fn one_ceremony_opens_two_of_three_clusters() {
     )
     .expect_err("the API server rejects it");
     until("the API server has logged why", || {
-        eu_cluster
-            .log()
-            .contains("unhandled critical extension")
-            .then_some(())
+        eu_cluster.log().contains("unhandled critical extension")
     });
 
     // In a second session, the printed command revokes the first certificate in both clusters.
@@ -302,7 +297,7 @@ fn one_ceremony_opens_two_of_three_clusters() {
         Ok(())
     );
     until("the query finds the session", || {
-        (sessions_without_evidence(&dev).trim() == id).then_some(())
+        sessions_without_evidence(&dev).trim() == id
     });
 }
 

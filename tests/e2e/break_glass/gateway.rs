@@ -340,7 +340,7 @@ fn audit_sink_failure_does_not_block_requests() {
         assert_eq!(client.get(SECRETS_PATH, &[]).status, 200);
         let line = format!("gatepass_audit_records_lost_total {lost_count}\n");
         until("the lost record is counted", || {
-            issuer.metrics().contains(&line).then_some(())
+            issuer.metrics().contains(&line)
         });
     }
     for _ in 0..2 {

@@ -150,7 +150,7 @@ fn emergency_session_is_audited_after_issuer_outage() {
     let wait_for_finding = |world: &World, credential_id: &str| {
         until(
             "the issuer reports a finding for the emergency session",
-            || (findings_for(&world.issuer, credential_id) == ["break-glass-used"]).then_some(()),
+            || findings_for(&world.issuer, credential_id) == ["break-glass-used"],
         );
     };
 
@@ -179,7 +179,7 @@ fn emergency_session_is_audited_after_issuer_outage() {
     let count_before = findings_for(&world.issuer, &credential_id).len();
     alice.run(&["close"]).expect_ok();
     until("`close` causes a finding", || {
-        (findings_for(&world.issuer, &credential_id).len() > count_before).then_some(())
+        findings_for(&world.issuer, &credential_id).len() > count_before
     });
 
     // An attacker copies the key of an emergency session.

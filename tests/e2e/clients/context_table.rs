@@ -91,7 +91,7 @@ fn recovery(fixture: &mut Fixture) {
     let copy = fixture.copy_credential();
     fixture.invalidate_credential();
     until("the server rejects the credential", || {
-        (fixture.status_for(&copy) == 401).then_some(())
+        fixture.status_for(&copy) == 401
     });
 
     fixture.gatepass("revocations").expect_ok();
@@ -190,6 +190,6 @@ fn logout(fixture: &mut Fixture) {
         .kubectl_without_terminal(&["get", "pods"])
         .expect_refused(&["kubectl gatepass login"]);
     until("the server refuses a copy of the credential", || {
-        matches!(fixture.status_for(&copy), 401 | 403).then_some(())
+        matches!(fixture.status_for(&copy), 401 | 403)
     });
 }

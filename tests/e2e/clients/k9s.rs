@@ -71,6 +71,7 @@ impl<'a> K9s<'a> {
 
     /// Waits until the screen contains all of `fragments`. Intermediate screens are appended to
     /// `screens.txt`.
+    #[track_caller]
     pub(crate) fn wait_for_text(&self, fragments: &[&str]) -> String {
         let mut screen_log = open_for_append(&self.machine.dir.join("screens.txt"));
         let mut last_screen = String::new();

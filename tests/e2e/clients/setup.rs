@@ -218,7 +218,7 @@ fn doctor_diagnoses_kubectl_failures() {
 
     world.cluster.allow_list_pods("diagnosed");
     until("the binding is in effect", || {
-        user.kubectl(&["get", "pods"]).ok.then_some(())
+        user.kubectl(&["get", "pods"]).ok
     });
     assert_check(
         &kubeconfig_check(&user),
@@ -296,7 +296,7 @@ fn setup_removes_its_lock_after_a_signal() {
 
     // A pipe in place of the file stops `setup` at the comparison, where it holds the lock.
     let pins = alice.dir.join("state/gatepass/accepted.json");
-    until("the issuer is trusted", || pins.exists().then_some(()));
+    until("the issuer is trusted", || pins.exists());
     alice
         .run(alice.command("mkfifo").arg(&kubeconfig))
         .expect_ok();
@@ -306,7 +306,7 @@ fn setup_removes_its_lock_after_a_signal() {
         .open(&kubeconfig)
         .expect("the pipe opens");
     fs::remove_file(&lock).expect("the lock is still there");
-    until("setup takes the lock", || lock.exists().then_some(()));
+    until("setup takes the lock", || lock.exists());
 
     assert!(send_signal("TERM", &setup.id().to_string()));
     fs::remove_file(&kubeconfig).expect("the pipe is still there");

@@ -202,7 +202,7 @@ fn reconnected_client_renews_watch_on_host() {
         let issued = world.issuer.audit().into_iter();
         let delegated =
             issued.filter(|record| record["lentTo"].is_string() && record["notAfter"].is_string());
-        (delegated.count() > 2).then_some(())
+        delegated.count() > 2
     });
     world
         .cluster

@@ -29,7 +29,7 @@ fn session_works_from_login_to_logout() {
     // Wait ten extra seconds, because on a busy machine the plugin's estimate of the issuer's clock
     // can be off by several seconds.
     until("the ID token has expired", || {
-        (unix_time() > logged_in_at + 12).then_some(())
+        unix_time() > logged_in_at + 12
     });
 
     // Add a second CA for the API server. Alice's cached credential is tied to the old CA bundle,
@@ -70,11 +70,9 @@ fn kubectl_does_not_wait_for_background_renewal() {
             .stdout
             .contains("in the background")
     };
-    until("the process outlives kubectl", || {
-        is_running().then_some(())
-    });
+    until("the process outlives kubectl", is_running);
     alice.gatepass(&["logout"]).expect_ok();
-    until("the process exits", || (!is_running()).then_some(()));
+    until("the process exits", || !is_running());
 }
 
 #[test]

@@ -124,6 +124,7 @@ impl Fixture {
 
 /// Waits until `check --online` prints a line with all of these fragments. RBAC changes take effect
 /// after a moment.
+#[track_caller]
 fn wait_for_check_line(setup: &IssuerSetup, fragments: &[&str]) {
     until(&format!("check reports {fragments:?}"), || {
         let mut check = Command::new(binary("gatepass-issuer"));
@@ -132,9 +133,7 @@ fn wait_for_check_line(setup: &IssuerSetup, fragments: &[&str]) {
             .arg(setup.config_file());
         let report = combined_output(&check.output().expect("gatepass-issuer runs"));
         let mut lines = report.lines();
-        lines
-            .any(|line| fragments.iter().all(|fragment| line.contains(fragment)))
-            .then_some(())
+        lines.any(|line| fragments.iter().all(|fragment| line.contains(fragment)))
     });
 }
 

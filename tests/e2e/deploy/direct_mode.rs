@@ -141,11 +141,7 @@ impl<'a> UserHost<'a> {
             None,
         );
         until("the issuer listens (see issuer.log)", || {
-            connect
-                .status()
-                .expect("nsenter runs")
-                .success()
-                .then_some(())
+            connect.status().expect("nsenter runs").success()
         });
         process
     }
@@ -238,13 +234,11 @@ impl Walkthrough<'_> {
             let get_cas = "kubectl -n kube-system get configmap extension-apiserver-authentication \
                 -o 'jsonpath={.data.client-ca-file}'";
             until("the API server trusts the kit", || {
-                (self
-                    .control_plane
+                self.control_plane
                     .run_block(get_cas)
                     .matches("BEGIN")
                     .count()
-                    == 3)
-                    .then_some(())
+                    == 3
             });
         }
         let text = text.replace("break-glass drill", &format!("break-glass drill {SHARES}"));
@@ -297,11 +291,7 @@ fn assert_only_kubeadm_administrators_cause_findings(walkthrough: &mut Walkthrou
     });
     let expected: BTreeSet<_> = expected.concat().into_iter().collect();
     until("the issuer reports kubeadm's administrators", || {
-        walkthrough
-            .issuer
-            .findings()
-            .is_superset(&expected)
-            .then_some(())
+        walkthrough.issuer.findings().is_superset(&expected)
     });
     assert_eq!(
         walkthrough.issuer.findings(),

@@ -107,7 +107,7 @@ fn quick_start_gives_users_access() {
     assert_eq!(pods.stdout.matches("Running").count(), 2, "{pods:?}");
     until("the PodDisruptionBudget allows one disruption", || {
         let budget = release.get("poddisruptionbudget gatepass");
-        (budget["status"]["disruptionsAllowed"] == 1).then_some(())
+        budget["status"]["disruptionsAllowed"] == 1
     });
     let user = alice.whoami();
     assert_eq!(user["username"], "alice");
@@ -139,9 +139,7 @@ fn quick_start_gives_users_access() {
         --as-group=system:masters --as-user-extra=gatepass.dev/lent=x 2>&1 || true";
     until("the admission policy takes effect", || {
         let output = release.shell(delegated_write);
-        output
-            .contains("this access was lent for reading")
-            .then_some(())
+        output.contains("this access was lent for reading")
     });
 
     // Fifty clients keep working while both replicas are replaced, as in an upgrade.
@@ -149,7 +147,7 @@ fn quick_start_gives_users_access() {
     release.kubectl("rollout restart deployment gatepass");
     release.kubectl("rollout status deployment gatepass --timeout=120s");
     until("the old replicas are gone", || {
-        (release.kubectl("get pods -o name").lines().count() == 2).then_some(())
+        release.kubectl("get pods -o name").lines().count() == 2
     });
     clients.expect_no_failure();
 }
@@ -339,7 +337,7 @@ fn direct_mode_notes_configure_revocation_webhook() {
     // The files stay valid after a reinstall.
     release.shell("helm uninstall gatepass --namespace direct --wait");
     until("the old pods are gone", || {
-        release.kubectl("get pods -o name").is_empty().then_some(())
+        release.kubectl("get pods -o name").is_empty()
     });
     release.shell(&install);
 
@@ -520,11 +518,10 @@ impl<'a> Probe<'a> {
     }
 
     /// The node's packet filter lags slightly behind every pod change.
+    #[track_caller]
     fn wait_for_connect_status(&self, host: &str, port: u16, status: &[u8], condition: &str) {
         let connect = format!("sh -c 'nc -w 3 {host} {port} -e true; echo $?'");
-        until(condition, || {
-            (self.exec(&connect).stdout == status).then_some(())
-        });
+        until(condition, || self.exec(&connect).stdout == status);
     }
 }
 
@@ -681,15 +678,13 @@ fn pods_use_ids_assigned_by_openshift() {
     let run_pod = r#"run wrong --image=none --dry-run=server --overrides='{"spec": {"securityContext": {"runAsUser": 1}}}'"#;
     until("the policies take effect", || {
         let output = release.try_shell(&format!("kubectl --namespace openshift {run_pod}"));
-        combined_output(&output)
-            .contains("outside the allowed range")
-            .then_some(())
+        combined_output(&output).contains("outside the allowed range")
     });
 
     apply("");
     until("OpenShift rejects the chart's default IDs", || {
         let events = release.kubectl("get events");
-        events.contains("outside the allowed range").then_some(())
+        events.contains("outside the allowed range")
     });
 
     apply("--api-versions=security.openshift.io/v1");

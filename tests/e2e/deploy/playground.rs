@@ -257,7 +257,5 @@ fn printed_commands_work_until_ctrl_c() {
         "still running: {running_servers:?}"
     );
     // The shells that supervise the processes may take a moment longer to exit.
-    until("all processes have exited", || {
-        survivors().is_empty().then_some(())
-    });
+    until("all processes have exited", || survivors().is_empty());
 }

@@ -86,7 +86,7 @@ fn upgrade_and_rollback_have_no_downtime() {
     release.idp.set_user("uma", &json!({"groups": []}));
     let uma = set_up_user(&release, "uma", &release.kubectl(CHECK_COMMAND));
     until("the binding takes effect", || {
-        uma.kubectl(&["get", "pods"]).ok.then_some(())
+        uma.kubectl(&["get", "pods"]).ok
     });
     let keys = release.keys();
 
@@ -126,10 +126,7 @@ pub(super) fn start_registry(mut server: Command, dir: &Path, port: u16) -> Mana
     let log = dir.join("registry.log");
     let process = ManagedProcess::spawn("the registry", &server, &log, None, StopSignal::Kill);
     until("the registry listens", || {
-        fs::read_to_string(&log)
-            .ok()?
-            .contains("listening on")
-            .then_some(())
+        fs::read_to_string(&log).is_ok_and(|log| log.contains("listening on"))
     });
     process
 }

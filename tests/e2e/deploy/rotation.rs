@@ -95,7 +95,7 @@ impl Clients {
                 self.succeeds_with(&self.certificate_client()),
                 "the certificate was rejected"
             );
-            is_done.then_some(())
+            is_done
         });
     }
 
@@ -258,9 +258,7 @@ fn rotation_survives_a_killed_replica_and_emergency_ends_credentials() {
     second_watch.finish();
     assert_eq!(release.keys()["serving-ca.crt"], old_keys["serving-ca.crt"]);
     until("kubectl has renewed its credential", || {
-        rosa.kubectl_without_terminal(&["get", "--raw=/api"])
-            .ok
-            .then_some(())
+        rosa.kubectl_without_terminal(&["get", "--raw=/api"]).ok
     });
     assert_eq!(rosa.opened_urls().len(), login_count);
 
@@ -346,7 +344,7 @@ fn dropped_keys_never_return() {
                 !clients.succeeds_with(&stolen),
                 "the stolen certificate works"
             );
-            is_done.then_some(())
+            is_done
         });
     };
     let gets_in = || {
@@ -505,9 +503,7 @@ fn scheduled_rotation_can_be_rolled_back_at_any_step() {
             &format!("the earlier release serves at the step {step}"),
             || {
                 sam.forget_credential();
-                sam.kubectl_without_terminal(&["get", "--raw=/api"])
-                    .ok
-                    .then_some(())
+                sam.kubectl_without_terminal(&["get", "--raw=/api"]).ok
             },
         );
     }

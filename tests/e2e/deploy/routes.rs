@@ -515,14 +515,13 @@ fn expect_access(release: &Release<'_>, name: &'static str, address: &str) {
     release.idp.set_user(name, &json!({"groups": []}));
     let user = Machine::new(&DIRS.dir(name), name, release.idp);
     until("Traefik routes to the issuer (see traefik.log)", || {
-        user.kubectl(&setup).ok.then_some(())
+        user.kubectl(&setup).ok
     });
     assert_eq!(user.whoami()["username"], name);
     until("an audit record has the client's address", || {
         let log = release.kubectl("logs deploy/gatepass");
         log.lines()
             .any(|record| record.contains(name) && record.contains(address))
-            .then_some(())
     });
 }
 

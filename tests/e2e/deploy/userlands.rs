@@ -103,9 +103,7 @@ fn check_main_job(name: &'static str, system: System, package: Package) {
     check_break_glass_approval(&world, &userland);
 
     let issued_count = issuer.issued_count();
-    until("the certificate has expired", || {
-        (unix_time() > expiry).then_some(())
-    });
+    until("the certificate has expired", || unix_time() > expiry);
     assert!(run("kubectl auth whoami").contains("alice"));
     assert_eq!(logins_and_refreshes(), (1, refreshes + 1));
     assert!(issuer.issued_count() > issued_count);

@@ -40,7 +40,7 @@ fn certificate_alone_authenticates_until_it_is_revoked() {
     let spec = json!({"target": {"credentialId": id}, "reason": "laptop stolen"});
     world.cluster.revoke("certificate-alone", &spec);
     until("the watch is closed", || {
-        (open_requests(&world.issuer.metrics()) == 0).then_some(())
+        open_requests(&world.issuer.metrics()) == 0
     });
 
     // An empty cache makes kubectl fail during discovery. It hides the body of a 401 there, so the
@@ -99,7 +99,7 @@ fn rejected_command_of_revoked_session_starts_no_login() {
             &[],
             Vec::new(),
         );
-        (response.ok()?.status == 401).then_some(())
+        response.is_ok_and(|response| response.status == 401)
     });
     let cache = format!("--cache-dir={}", alice.dir.join("empty-cache").display());
     alice
@@ -122,11 +122,7 @@ fn running_client_recovers_after_new_login() {
     // gets a 401.
     let port = free_port();
     let _proxy = alice.start_kubectl(&["proxy", &format!("--port={port}")]);
-    let lists_pods = || {
-        Http::plain()
-            .responds_ok(&format!("http://127.0.0.1:{port}{PODS}"))
-            .then_some(())
-    };
+    let lists_pods = || Http::plain().responds_ok(&format!("http://127.0.0.1:{port}{PODS}"));
     until("the proxy lists pods", lists_pods);
 
     alice.gatepass(&["logout"]).expect_ok();
@@ -134,7 +130,7 @@ fn running_client_recovers_after_new_login() {
     until("the old session gets 401", || {
         let url = format!("{}{PODS}", world.issuer.url);
         let response = old_client.send("GET", &url, &[("authorization", &token)], Vec::new());
-        (response.ok()?.status == 401).then_some(())
+        response.is_ok_and(|response| response.status == 401)
     });
     until("the proxy lists pods again", lists_pods);
 }

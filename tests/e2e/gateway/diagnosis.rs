@@ -79,7 +79,7 @@ fn start_mitmproxy(dir: &Path, upstream: &Proxy, issuer_ca: &Path) -> (ManagedPr
         TcpStream::connect(("127.0.0.1", port)).ok()
     });
     until("mitmproxy has a CA", || {
-        dir.join("mitmproxy-dhparam.pem").exists().then_some(())
+        dir.join("mitmproxy-dhparam.pem").exists()
     });
     (process, format!("http://127.0.0.1:{port}"))
 }

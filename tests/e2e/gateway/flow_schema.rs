@@ -24,7 +24,7 @@ fn matches_the_accounts_of_init_and_the_chart() {
         ] {
             until("a response header names the schema", || {
                 let output = cluster.kubectl(kubeconfig, &["get", "--raw", path, "-v=8"]);
-                combined_output(&output).contains(&uid).then_some(())
+                combined_output(&output).contains(&uid)
             });
         }
     }

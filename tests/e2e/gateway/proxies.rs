@@ -235,7 +235,7 @@ fn assert_revocation_spares_other_user(
         .revoke(name, &json!({"target": {"user": users[0]}}));
     let revoked_at = Instant::now();
     until("one watch is closed", || {
-        (open_requests(&world.issuer.metrics()) == 1).then_some(())
+        open_requests(&world.issuer.metrics()) == 1
     });
     assert_no_long_delay(
         &format!("an unread watch behind {name} is closed"),

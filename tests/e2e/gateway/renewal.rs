@@ -55,9 +55,7 @@ fn kill(pid: u64) {
         .args(["-c", &format!("kill -KILL {pid}")])
         .status();
     assert!(status.expect("sh runs").success());
-    until("the process has exited", || {
-        (!is_running(pid)).then_some(())
-    });
+    until("the process has exited", || !is_running(pid));
 }
 
 /// Kills all of the user's background processes, of which there must be at least one.
@@ -158,7 +156,7 @@ fn background_process_runs_from_login_to_logout() {
     let last = background_process(&wanda);
     wanda.gatepass(&["logout"]).expect_ok();
     within(Duration::from_secs(45), "the process exits", || {
-        (!is_running(last)).then_some(())
+        !is_running(last)
     });
     assert!(wanda.stored_sessions().is_empty());
 }
@@ -194,17 +192,17 @@ fn next_command_starts_process_if_none_works() {
     world.issuer.shut_down();
     until("the process fails but goes on", || {
         let status = renewal_status(&alice);
-        (status["pid"] == first && status["failure"].is_object()).then_some(())
+        status["pid"] == first && status["failure"].is_object()
     });
 
     alice.kubectl(&["get", "--raw=/api"]).expect_refused(&[]);
     until("a successor has started", || {
-        (background_process(&alice) != first).then_some(())
+        background_process(&alice) != first
     });
     world.issuer.start_again();
     until("its successor works", || {
         let status = renewal_status(&alice);
-        (status["pid"].is_u64() && status["failure"].is_null()).then_some(())
+        status["pid"].is_u64() && status["failure"].is_null()
     });
 }
 
@@ -265,11 +263,11 @@ fn older_process_renews_beside_broken_newer_one() {
     kill(older);
     skip_to_renewal(3);
     until("the newer process fails", || {
-        renewal_status(&olga)["failure"].as_object().map(drop)
+        renewal_status(&olga)["failure"].is_object()
     });
     olga.whoami();
     until("a successor is first", || {
-        (background_process(&olga) != newer).then_some(())
+        background_process(&olga) != newer
     });
     assert!(watch.exit_status().is_none());
 }
@@ -300,13 +298,11 @@ fn oldest_process_keeps_watch_open_after_two_time_out() {
     let refreshes = || world.idp.stats().requests("/token");
     let before = refreshes();
     world.idp.set(&json!({"fail": {"/token": "hang"}}));
-    until("the second refresh hangs", || {
-        (refreshes() >= before + 2).then_some(())
-    });
+    until("the second refresh hangs", || refreshes() >= before + 2);
     world.idp.set(&json!({"fail": {}}));
 
     until("the first credential keeps nothing open", || {
-        (unix_time() > end_of_grace + 5).then_some(())
+        unix_time() > end_of_grace + 5
     });
     assert!(watch.exit_status().is_none());
     assert_eq!(background_process(&hana), processes[0]);
@@ -320,7 +316,7 @@ fn reports_nothing_once_requirement_is_off() {
     background_process(&alice);
     world.issuer.shut_down();
     until("the process fails", || {
-        renewal_status(&alice)["failure"].as_object().map(drop)
+        renewal_status(&alice)["failure"].is_object()
     });
     world.issuer.edit(|config| config["gateway"] = json!({}));
     world.issuer.start_again();
@@ -383,7 +379,7 @@ fn keycloak_offboarding_closes_watches() {
             .audit()
             .into_iter()
             .filter(|record| record["event"] == "gateway.opened");
-        (opened.count() == 3).then_some(())
+        opened.count() == 3
     });
 
     keycloak.disable("kc-disabled");

@@ -25,13 +25,11 @@ fn start_watches(
 ) -> Vec<RunningCommand> {
     // Earlier requests may still be closing, so wait for the gauge to reach zero before counting
     // the watches.
-    until("the gateway is idle", || (open_count() == 0).then_some(()));
+    until("the gateway is idle", || open_count() == 0);
     let watches = (0..count)
         .map(|_| machine.start_kubectl(&["get", "pods", "--watch"]))
         .collect();
-    until("the watches are open", || {
-        (open_count() == count).then_some(())
-    });
+    until("the watches are open", || open_count() == count);
     watches
 }
 
@@ -79,9 +77,7 @@ fn revocation_or_logout_closes_watches_on_all_replicas() {
             watches.extend((0..4).map(|_| alice.start_kubectl(&["get", "pods", "--watch"])));
             // The gauge also counts kubectl's discovery and list requests, so wait until it equals
             // the number of watches.
-            until("the watches are open", || {
-                (open_count() == watches.len()).then_some(())
-            });
+            until("the watches are open", || open_count() == watches.len());
         }
     }
     assert!(each_replica_has_watch());
@@ -136,9 +132,7 @@ fn closed_watch_says_why_and_an_informer_resumes() {
             .filter(|record| record["event"] == event && record["method"] != "POST")
             .count()
     };
-    until("both watches are open", || {
-        (count("gateway.opened") >= 2).then_some(())
-    });
+    until("both watches are open", || count("gateway.opened") >= 2);
 
     let spec =
         json!({"target": {"user": "wanda"}, "blockIssuance": true, "reason": "laptop stolen"});
@@ -148,9 +142,7 @@ fn closed_watch_says_why_and_an_informer_resumes() {
         output.stdout.contains("access was revoked: laptop stolen"),
         "{output:?}"
     );
-    until("both watches are closed", || {
-        (count("gateway.passed") >= 2).then_some(())
-    });
+    until("both watches are closed", || count("gateway.passed") >= 2);
 
     admin("delete revocation closed-watch");
     admin(r#"patch configmap closed-watch --patch={"data":{"done":"yes"}}"#);
@@ -277,7 +269,7 @@ fn authorized_impersonation_records_both_users() {
     grant(&world.cluster, "gateway-builder", rule, service_accounts);
     until("the service account's binding takes effect", || {
         let can_i = alice.kubectl(&["auth", "can-i", "create", "deployments", as_builder]);
-        (can_i.stdout == "yes\n").then_some(())
+        can_i.stdout == "yes\n"
     });
     let can_i = alice.kubectl(&["auth", "can-i", "delete", "nodes", as_builder]);
     assert_eq!(can_i.stdout, "no\n", "{can_i:?}");
@@ -379,7 +371,7 @@ fn large_lists_or_slow_clients_block_no_one() {
         .cluster
         .revoke("alice", &json!({"target": {"user": "alice"}}));
     until("Alice's requests are closed", || {
-        (open_requests(&world.issuer.metrics()) == 0).then_some(())
+        open_requests(&world.issuer.metrics()) == 0
     });
     assert_no_long_delay("all requests are closed", revoked_at.elapsed());
 }
@@ -415,7 +407,7 @@ fn partitioned_replica_fails_closed_then_recovers() {
 
     connection.disconnect();
     until("open requests are closed", || {
-        (open_requests(&replica.metrics()) == 0).then_some(())
+        open_requests(&replica.metrics()) == 0
     });
     let response = get(PODS).expect("a response");
     assert_eq!(
@@ -425,7 +417,7 @@ fn partitioned_replica_fails_closed_then_recovers() {
 
     connection.reconnect();
     until("requests succeed again", || {
-        (get(PODS).ok()?.status == 200).then_some(())
+        get(PODS).is_ok_and(|response| response.status == 200)
     });
 
     let watch = http.open(
@@ -438,7 +430,7 @@ fn partitioned_replica_fails_closed_then_recovers() {
         &json!({"target": {"session": session_id(&alice)}}),
     );
     until("revocations take effect again", || {
-        (open_requests(&replica.metrics()) == 0).then_some(())
+        open_requests(&replica.metrics()) == 0
     });
     assert_no_long_delay("all requests are closed", revoked_at.elapsed());
     drop(watch);
@@ -453,8 +445,8 @@ fn stale_revocation_list_blocks_new_requests() {
     let headers = [("authorization", &*token)];
 
     let responds_with = |status| {
-        let response = http.send("GET", &pods_url, &headers, Vec::new()).ok()?;
-        (response.status == status).then_some(())
+        let response = http.send("GET", &pods_url, &headers, Vec::new());
+        response.is_ok_and(|response| response.status == status)
     };
     let set_issuer_verbs = |verbs: &[&str]| {
         let patch = json!([{"op": "replace", "path": "/rules/0/verbs", "value": verbs}]);
@@ -506,12 +498,12 @@ fn reports_apiserver_outage_and_recovers() {
     );
 
     world.cluster.signal("CONT");
-    until("kubectl works again", || get_pods().ok.then_some(()));
+    until("kubectl works again", || get_pods().ok);
 
     world.cluster.without_api_server(|| {
         drop(get_pods().expect_refused(&["the API server is not responding"]))
     });
-    until("kubectl works again", || get_pods().ok.then_some(()));
+    until("kubectl works again", || get_pods().ok);
 
     let (http, token) = alice.credential_at_gateway(&world.issuer);
     let _runtime_guard = runtime().enter();
@@ -528,9 +520,6 @@ fn reports_apiserver_outage_and_recovers() {
     ];
     world.cluster.admin_ok(&delete_account);
     until("the issuer's token is rejected", || {
-        get_pods()
-            .stderr
-            .contains("the issuer's own ")
-            .then_some(())
+        get_pods().stderr.contains("the issuer's own ")
     });
 }

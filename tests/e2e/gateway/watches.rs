@@ -118,7 +118,7 @@ fn five_hundred_watches_share_five_connections() {
     // five more connections.
     drop(open_500_watches());
     until("all watches are closed", || {
-        (open_requests(&issuer.metrics()) == 0).then_some(())
+        open_requests(&issuer.metrics()) == 0
     });
     let mut watches = open_500_watches();
     // The issuer's own requests may have opened one or two more connections.

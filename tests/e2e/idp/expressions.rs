@@ -305,13 +305,13 @@ fn reload_with_invalid_expression_keeps_old_rules() {
     };
     set_groups_expression("dyn(claims.groups).map(g, 'idp:' + g)");
     until("the expression takes effect", || {
-        (groups() == json!(["idp:dev", "idp:ops"])).then_some(())
+        groups() == json!(["idp:dev", "idp:ops"])
     });
     set_groups_expression("dyn(claims.groups).mapp(g, g)");
     let expected = "authentication.jwt[0].claimMappings.groups.expression: \
         \\\"dyn(claims.groups).mapp(g, g)\\\" is not a valid expression here";
     until("the error is logged", || {
-        world.issuer.log().contains(expected).then_some(())
+        world.issuer.log().contains(expected)
     });
     assert_eq!(groups(), json!(["idp:dev", "idp:ops"]));
 }
@@ -460,9 +460,7 @@ fn gateway_forwards_extra_attributes() {
     ];
     world.cluster.admin_ok(&patch_role);
     until("the issuer may impersonate the extra attribute", || {
-        check()
-            .contains("ok       extra example.com/mail")
-            .then_some(())
+        check().contains("ok       extra example.com/mail")
     });
 
     let alice = world.machine_via_gateway("alice").whoami();

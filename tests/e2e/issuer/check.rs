@@ -171,9 +171,7 @@ fn warns_if_break_glass_has_no_permissions() {
     assert_line(&warning, "WARNING  break-glass", &["breakGlassClusterRole"]);
 
     admin("create clusterrole responder --verb=delete --resource=pods");
-    until("a narrow role passes", || {
-        (!output().contains("WARNING")).then_some(())
-    });
+    until("a narrow role passes", || !output().contains("WARNING"));
 }
 
 #[test]

@@ -70,7 +70,7 @@ fn assert_foreign_certificates_cause_findings(
         client.list_pods();
         until(
             &format!("{username} {groups:?} causes the expected findings"),
-            || (findings_for(issuer, &id) == expected).then_some(()),
+            || findings_for(issuer, &id) == expected,
         );
 
         // A finding is reported once, however often the certificate is used.
@@ -123,7 +123,7 @@ fn detects_suspicious_certificates_at_first_use() {
     cluster.revoke("leaked", &spec);
     client.wait_for_status(403, Instant::now());
     until("the revoked credential causes a finding", || {
-        (findings_for(issuer, &id) == ["known-bad-credential"]).then_some(())
+        findings_for(issuer, &id) == ["known-bad-credential"]
     });
 
     let records = findings(issuer);

@@ -89,7 +89,7 @@ fn ordinary_traffic_causes_no_findings() {
             for (client, path) in &requests {
                 client.get(path);
             }
-            (start.elapsed() >= traffic_duration()).then_some(())
+            start.elapsed() >= traffic_duration()
         },
     );
 
@@ -109,7 +109,7 @@ fn ordinary_traffic_causes_no_findings() {
     mallory.list_pods();
     let id = credential_id(&mallory.identity);
     until("Mallory's certificate causes two findings", || {
-        (findings_for(issuer, &id).len() == 2).then_some(())
+        findings_for(issuer, &id).len() == 2
     });
 
     let other_findings: Vec<_> = findings(issuer)

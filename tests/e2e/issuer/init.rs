@@ -72,7 +72,7 @@ fn later_error_names_what_remains_and_allows_a_repeat() {
     assert!(init().status.success());
     until("the issuer's kubeconfig works", || {
         let list = cluster.kubectl(&dir.join("new/issuer.kubeconfig"), &["get", "revocations"]);
-        list.status.success().then_some(())
+        list.status.success()
     });
 }
 

@@ -44,9 +44,10 @@ fn is_config_refused(issuer: &Issuer) -> bool {
     readiness.json()["configuration"]["refused"] == true
 }
 
+#[track_caller]
 fn wait_for_config_refused(issuer: &Issuer, refused: bool) {
     until(&format!("readiness reports refused: {refused}"), || {
-        (is_config_refused(issuer) == refused).then_some(())
+        is_config_refused(issuer) == refused
     });
 }
 
@@ -57,7 +58,7 @@ fn reload(issuer: &Issuer, change: impl FnOnce(&mut Value)) {
     issuer.edit(change);
     issuer.send_sighup();
     until("the issuer has reloaded its configuration", || {
-        (reloads() > before).then_some(())
+        reloads() > before
     });
 }
 
@@ -122,7 +123,7 @@ fn reloads_serving_certificate_under_load() {
         assert!(is_same_pem(&served_certificate(issuer), &old.certificate));
         replace_file(issuer.dir(), "serving.key", &new.key);
         until("the new certificate is served", || {
-            is_same_pem(&served_certificate(issuer), &new.certificate).then_some(())
+            is_same_pem(&served_certificate(issuer), &new.certificate)
         });
     });
     assert!(request_count > 20, "too few requests: {request_count}");

@@ -116,7 +116,7 @@ fn new_marker_key_ends_the_signers_credentials() {
     );
     world.issuer.send_sighup();
     until("the issuer has reloaded", || {
-        world.issuer.log().contains("reloaded").then_some(())
+        world.issuer.log().contains("reloaded")
     });
     request().expect_refused(&["logged in"]);
 

@@ -35,7 +35,7 @@ fn starts_while_provider_is_down() {
     exchange(&alice, &issuer).expect_refused(&Code::IdpUnavailable);
     idp.set(&json!({"fail": {}}));
     until("the issuer retries the provider", || {
-        (exchange(&alice, &issuer).status == 201).then_some(())
+        exchange(&alice, &issuer).status == 201
     });
 }
 

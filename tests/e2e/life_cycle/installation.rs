@@ -132,7 +132,7 @@ impl Installation {
         until("the rollout has finished", || {
             let pods = self.run("kubectl --namespace gatepass get pods --no-headers");
             let is_ready = |pod: &str| pod.contains(" 1/1 ") && pod.contains(" Running ");
-            (pods.lines().count() == 2 && pods.lines().all(is_ready)).then_some(())
+            pods.lines().count() == 2 && pods.lines().all(is_ready)
         });
 
         // The node opens the port a moment after the pods are ready.
@@ -191,9 +191,7 @@ impl Installation {
         let prepare = block_with("docs/keys.md", "install_keys()");
         let output = self.run_twice(&format!("{prepare}\n{step}"));
         for (pod, count) in pods.lines().zip(before) {
-            until("the replica has reloaded", || {
-                (reloads(pod) > count).then_some(())
-            });
+            until("the replica has reloaded", || reloads(pod) > count);
         }
         output
     }

@@ -147,7 +147,7 @@ fn refresh_picks_up_a_changed_group() {
     world.idp.set_user("alice", &json!({"groups": ["dev"]}));
     let refresh_is_due = unix_time() + ID_TOKEN_SECONDS / 2;
     until("the ID token has passed half of its lifetime", || {
-        (unix_time() > refresh_is_due).then_some(())
+        unix_time() > refresh_is_due
     });
     alice.forget_credential();
 

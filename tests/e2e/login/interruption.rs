@@ -34,7 +34,7 @@ fn interrupt(machine: &Machine, mut command: RunningCommand) {
     let run = command.finish(machine);
     assert_eq!(status.code(), Some(130), "{run:?}");
     within(TIME_LIMIT, "the plugin has exited", || {
-        plugin_pids(machine).is_empty().then_some(())
+        plugin_pids(machine).is_empty()
     });
 }
 
@@ -54,6 +54,7 @@ fn plugin_pids(machine: &Machine) -> Vec<String> {
 
 /// Waits until a plugin process has a thread with this name. The plugin runs each blocking call in
 /// a named thread.
+#[track_caller]
 fn wait_for_thread(machine: &Machine, name: &str) {
     until(&format!("the plugin has a thread named {name}"), || {
         plugin_pids(machine).iter().find_map(|process| {
@@ -85,7 +86,7 @@ fn ctrl_c_cancels_wait_for_browser_or_other_login() {
     let alice = world.machine_with("alice", Browser::Idle);
     let wait_for_browser_launches = |count| {
         until("the browser is opened", || {
-            (alice.opened_urls().len() == count).then_some(())
+            alice.opened_urls().len() == count
         })
     };
 
@@ -93,10 +94,7 @@ fn ctrl_c_cancels_wait_for_browser_or_other_login() {
     wait_for_browser_launches(1);
     let second = alice.start_kubectl(&WHOAMI);
     until("the second kubectl waits for the first login", || {
-        second
-            .stderr()
-            .contains("waiting for the login")
-            .then_some(())
+        second.stderr().contains("waiting for the login")
     });
     let status = {
         let mut second = second;
@@ -135,7 +133,7 @@ fn ctrl_c_cancels_paste_and_device_flows() {
         let args = ["login", &world.issuer.url, "--flow", flow];
         let login = alice.start("kubectl-gatepass", &args);
         until("the login waits for the user", || {
-            login.stderr().contains(prompt).then_some(())
+            login.stderr().contains(prompt)
         });
         interrupt(&alice, login);
     }
@@ -175,7 +173,7 @@ fn ctrl_c_cancels_request_to_hanging_provider() {
         let before = world.idp.stats().requests(path);
         let kubectl = alice.start_kubectl(&WHOAMI);
         until("the request has arrived", || {
-            (world.idp.stats().requests(path) > before).then_some(())
+            world.idp.stats().requests(path) > before
         });
         interrupt(&alice, kubectl);
         world.idp.set(&json!({"fail": {}}));
@@ -199,7 +197,7 @@ fn ctrl_c_cancels_hanging_refresh_and_lock_wait() {
     let before = world.idp.stats().requests("/token");
     let mut first = alice.start_kubectl(&WHOAMI);
     until("the request has arrived", || {
-        (world.idp.stats().requests("/token") > before).then_some(())
+        world.idp.stats().requests("/token") > before
     });
     let mut second = alice.start_kubectl(&WHOAMI);
     wait_for_thread(&alice, "lock");
@@ -229,7 +227,7 @@ fn ctrl_c_cancels_request_to_hanging_issuer() {
         world.issuer.signal("STOP");
         let command = start_command();
         until("the request has arrived", || {
-            (world.issuer.connections() > before).then_some(())
+            world.issuer.connections() > before
         });
         interrupt(&alice, command);
         world.issuer.signal("CONT");
@@ -248,7 +246,7 @@ fn ctrl_c_cancels_request_to_hanging_issuer() {
     let mut browser = alice.command("simulated-user");
     let mut browser = browser.arg(&login_url).spawn().expect("the browser starts");
     until("the request has arrived", || {
-        (world.issuer.connections() > before).then_some(())
+        world.issuer.connections() > before
     });
     interrupt(&alice, kubectl);
     world.issuer.signal("CONT");
@@ -288,10 +286,7 @@ fn ctrl_c_at_trust_prompt_pins_nothing() {
     let start_until_prompt = || {
         let kubectl = alice.start_kubectl(&WHOAMI);
         until("the prompt is shown", || {
-            kubectl
-                .stderr()
-                .contains("Trust this issuer?")
-                .then_some(())
+            kubectl.stderr().contains("Trust this issuer?")
         });
         kubectl
     };
@@ -348,7 +343,7 @@ fn kill_during_renewals(name: &'static str, store: &str, rotate_refresh_tokens: 
         let started_at = Instant::now();
         until("it is time to kill the plugin", || {
             let exited = child.try_wait().expect("waitpid succeeds").is_some();
-            (exited || started_at.elapsed() >= duration * step / KILLS).then_some(())
+            exited || started_at.elapsed() >= duration * step / KILLS
         });
         kill(child);
         let next_started_at = Instant::now();
@@ -418,7 +413,7 @@ fn next_command_works_after_sigkill_during_login() {
         .spawn()
         .expect("the browser starts");
     until("the request has arrived", || {
-        (world.idp.stats().requests("/token") == 1).then_some(())
+        world.idp.stats().requests("/token") == 1
     });
     kill(login);
     browser
@@ -436,7 +431,7 @@ fn next_command_works_after_sigkill_during_login() {
         .spawn()
         .expect("the browser starts");
     until("the request has arrived", || {
-        (world.issuer.connections() > before).then_some(())
+        world.issuer.connections() > before
     });
     kill(login);
     browser

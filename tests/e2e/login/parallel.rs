@@ -161,7 +161,7 @@ fn concurrent_renewals_share_one_card_prompt() {
     until("the other 49 processes wait for the lock", || {
         let locks = std::fs::read_to_string("/proc/locks").expect("this path exists on Linux");
         // `->` marks a process that is waiting for a lock.
-        (locks.matches("->").count() >= 49).then_some(())
+        locks.matches("->").count() >= 49
     });
     card.agent().signal("CONT");
     for kubectl in processes {

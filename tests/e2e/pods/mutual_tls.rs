@@ -50,9 +50,7 @@ fn only_allowed_pod_connects_before_and_after_renewal() {
         |pod: &str, line: &str| kubectl(&format!("exec {pod} -c nginx -- sh -c '{line}' || true"));
     let expect_response = |pod: &str, expected: &str| {
         until(expected, || {
-            exec_in(pod, "wget -qO- http://127.0.0.1:9000/hostname")
-                .contains(expected)
-                .then_some(())
+            exec_in(pod, "wget -qO- http://127.0.0.1:9000/hostname").contains(expected)
         });
     };
     expect_response("till", "web\n");

@@ -151,9 +151,7 @@ fn check_kubectl_through_proxy(
             .filter(|record| record["event"] == "certificate.issued")
             .count()
     };
-    until("the credential is renewed", || {
-        (issued_count() > 1).then_some(())
-    });
+    until("the credential is renewed", || issued_count() > 1);
     // If the renewal broke the watch or the log stream, client-go would report it within
     // milliseconds, before this request completes.
     kubectl(&["delete", "configmap", name]);

@@ -97,6 +97,7 @@ impl Fixture {
         (replica, user)
     }
 
+    #[track_caller]
     fn wait_for_audit_record(&self, predicate: impl Fn(&Value) -> bool) -> Value {
         until("the stream is audited", || {
             let mut records = self.issuer.audit().into_iter();
@@ -284,7 +285,6 @@ fn replay_matches_client_output() {
     until("the attach is recorded", || {
         let text = auditor.run(&["export", record["recording"].as_str().expect("an ID")]);
         text.contains("[input] echo $((6 * 7))nd\n42nd\n")
-            .then_some(())
     });
 }
 
@@ -324,7 +324,7 @@ fn shells_are_recorded_or_refused_with_the_reason() {
                 .expect("kubectl runs"),
         );
         assert!(!out.contains("SPDY"), "{out}");
-        out.contains("container not found").then_some(())
+        out.contains("container not found")
     });
     Node::shared().admin_ok(&[
         "create",
@@ -346,12 +346,7 @@ fn shells_are_recorded_or_refused_with_the_reason() {
         .edit(|config| config["recording"]["only"] = json!({"namespaces": ["payments"]}));
     fixture.issuer.send_sighup();
     until("the setting applies", || {
-        spdy_exec()
-            .output()
-            .expect("kubectl runs")
-            .status
-            .success()
-            .then_some(())
+        spdy_exec().output().expect("kubectl runs").status.success()
     });
     assert_fails(
         kubectl(&ruth, "exec recorded -- sh -c").arg("exit 5"),
@@ -379,10 +374,7 @@ fn open_shell(user: &Machine, auditor: &Auditor, label: &str) -> (Terminal, Stri
     let id = until("the shell is listed", || auditor.find(label))["id"].take();
     let id = id.as_str().expect("an ID").to_owned();
     until("the shell's output is stored", || {
-        auditor
-            .run(&["play", &id])
-            .contains("before42")
-            .then_some(())
+        auditor.run(&["play", &id]).contains("before42")
     });
     (shell, id)
 }
@@ -458,9 +450,8 @@ fn storage_failure_closes_shells_only_in_required_mode() {
         assert_shell_responds(&mut required_shell, "during");
         assert_shell_responds(&mut best_effort_shell, "during");
         until("both replicas report the failure", || {
-            (failure_count(&required_replica, "closed") > failures_before[0]
-                && failure_count(&best_effort_replica, "continued") > failures_before[1])
-                .then_some(())
+            failure_count(&required_replica, "closed") > failures_before[0]
+                && failure_count(&best_effort_replica, "continued") > failures_before[1]
         });
         let output = required_shell.finish().output;
         assert!(

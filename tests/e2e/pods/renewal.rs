@@ -177,14 +177,14 @@ fn streams_last_while_their_session_renews() {
     within(
         Duration::from_secs(120),
         "the process exits within two lifetimes",
-        || (!is_running(leaver_process)).then_some(()),
+        || !is_running(leaver_process),
     );
 
     let audit_log = issuer.dir().join("other.jsonl");
     within(
         Duration::from_secs(400),
         "the entitled user has renewed five times at the other replica",
-        || (renewal_count(&audit_log, "entitled") >= 5).then_some(()),
+        || renewal_count(&audit_log, "entitled") >= 5,
     );
     assert_streams_work("after-renewals");
     assert_eq!(entitled.opened_urls().len(), 1);

@@ -441,7 +441,6 @@ fn revocation_closes_all_streams() {
             .issuer
             .metrics()
             .contains("gatepass_gateway_open_requests 6\n")
-            .then_some(())
     });
 
     let revoked_at = Instant::now();
@@ -453,7 +452,6 @@ fn revocation_closes_all_streams() {
             .issuer
             .metrics()
             .contains("gatepass_gateway_open_requests 0\n")
-            .then_some(())
     });
     for child in &mut streams {
         until("kubectl has exited", || {
@@ -545,9 +543,8 @@ fn streams_survive_renewal_until_groups_change() {
         Duration::from_secs(300),
         "both clients renewed 3 times",
         || {
-            (gateway.certificates_issued_to("alice") >= issued_before + 3
-                && gateway.certificates_issued_to("pod:controller") >= 4)
-                .then_some(())
+            gateway.certificates_issued_to("alice") >= issued_before + 3
+                && gateway.certificates_issued_to("pod:controller") >= 4
         },
     );
     for client in [&mut client, &mut controller] {
@@ -584,11 +581,11 @@ fn rolling_restart_fails_no_client_request() {
         let before = request_count(other_replica.metrics());
         gateway.issuer.restart();
         until("all clients use the other replica", || {
-            (request_count(other_replica.metrics()) > before + 500).then_some(())
+            request_count(other_replica.metrics()) > before + 500
         });
         other_replica.restart();
         until("the clients return to the first replica", || {
-            (request_count(gateway.issuer.metrics()) > 500).then_some(())
+            request_count(gateway.issuer.metrics()) > 500
         });
     }
     client.expect_no_failure();

@@ -110,9 +110,7 @@ fn block_follows_renamed_account_until_undone() {
     rename(&world, "gina", "gina-renamed");
     gina.gatepass(&["login"]).expect_refused(&["revoked"]);
     operator.run(&["unrevoke", "--user=gina"]).expect_ok();
-    until("the account can log in", || {
-        gina.gatepass(&["login"]).ok.then_some(())
-    });
+    until("the account can log in", || gina.gatepass(&["login"]).ok);
 }
 
 #[test]
@@ -133,7 +131,7 @@ fn block_learns_account_from_refused_login() {
     let accounts = r#"jsonpath={.items[?(@.spec.target.user=="hana")].status.accounts}"#;
     until("the block has the account", || {
         let listed = operator.run(&["revocations", "-o", accounts]).expect_ok();
-        listed.stdout.contains(&world.idp.issuer).then_some(())
+        listed.stdout.contains(&world.idp.issuer)
     });
     rename(&world, "hana", "hana-renamed");
     hana.gatepass(&["login", &world.issuer.url])
@@ -168,7 +166,7 @@ fn older_crd_blocks_the_name_and_warns() {
         let revoked = operator
             .run(&["revoke", "--user=ines", "--block"])
             .expect_ok();
-        revoked.stderr.contains("CRD is too old").then_some(())
+        revoked.stderr.contains("CRD is too old")
     });
     ines.gatepass(&["login"]).expect_refused(&["revoked"]);
 }
@@ -249,7 +247,7 @@ fn fleet_block_follows_the_account_where_it_was_never_seen() {
     bob.gatepass(&["unrevoke", "--user=gina", "--all-contexts"])
         .expect_ok();
     until("the account can log in", || {
-        gina.gatepass(&login_in_south).ok.then_some(())
+        gina.gatepass(&login_in_south).ok
     });
 
     // Now the cluster knows the account by another name, so it asks the operator to decide.

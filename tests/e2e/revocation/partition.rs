@@ -88,7 +88,7 @@ fn partitioned_replica_does_not_delay_revocation() {
 
     let revocation_state = |replica: &Replica| replica.readiness().json()["revocation"].clone();
     until("the strict replica becomes unready", || {
-        (strict_replica.readiness().status == 503).then_some(())
+        strict_replica.readiness().status == 503
     });
     request_credential(&strict_replica.direct_url)
         .expect_err("the strict replica refuses")
@@ -97,11 +97,11 @@ fn partitioned_replica_does_not_delay_revocation() {
     // error.
     assert_eq!(alice.for_cluster(&strict_api).list_pods().status, 500);
     until("the best-effort replica reports stale revocations", || {
-        (revocation_state(&best_effort_replica)["stale"] == true).then_some(())
+        revocation_state(&best_effort_replica)["stale"] == true
     });
     assert_eq!(best_effort_replica.readiness().status, 200);
     until("a minute has passed", || {
-        (disconnected_at.elapsed() > Duration::from_secs(60)).then_some(())
+        disconnected_at.elapsed() > Duration::from_secs(60)
     });
     assert!(
         revocation_state(&best_effort_replica)["ageSeconds"]
@@ -126,8 +126,7 @@ fn partitioned_replica_does_not_delay_revocation() {
         assert_eq!(renewed.for_cluster(cluster).list_pods().status, 403);
     }
     until("both replicas have recovered", || {
-        (revocation_state(&best_effort_replica)["stale"] == false
-            && strict_replica.readiness().status == 200)
-            .then_some(())
+        revocation_state(&best_effort_replica)["stale"] == false
+            && strict_replica.readiness().status == 200
     });
 }

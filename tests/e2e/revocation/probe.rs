@@ -73,7 +73,7 @@ fn closed_port_fails_revoke_and_check_until_it_opens() {
 
     // The audit events of the first probes arrive before that of Alice's denied request.
     until("Alice's request raises a finding", || {
-        world.issuer.log().contains(r#""finding""#).then_some(())
+        world.issuer.log().contains(r#""finding""#)
     });
     assert!(!world.issuer.log().contains("gatepass:probe"));
 }
@@ -99,7 +99,7 @@ fn reports_one_unconfigured_api_server_of_two() {
     until("revoke succeeds with the second replica's warning", || {
         let output = operator.run(&["revoke", "--user", "bob"]);
         let has_warning = output.stderr.contains("access through some API servers");
-        (output.ok && has_warning).then_some(())
+        output.ok && has_warning
     });
 
     world.issuer.edit(use_both_servers);

@@ -278,7 +278,7 @@ fn replicas_follow_revocation_changes_promptly() {
                 "written-group",
                 &credential_id,
             );
-            (reason? == "Gatepass: access was revoked: found again").then_some(())
+            reason.as_deref() == Some("Gatepass: access was revoked: found again")
         });
         fixture.wait_for_accepted_condition(name, "True");
 
@@ -293,7 +293,7 @@ fn replicas_follow_revocation_changes_promptly() {
                     "written-group",
                     &credential_id,
                 );
-                denied.is_none().then_some(())
+                denied.is_none()
             });
         }
     }
@@ -361,7 +361,7 @@ fn revocation_applies_promptly_after_apiserver_restart() {
             harness::kubernetes::cluster::revocation(name, &json!({"target": {"user": name}}));
         until("the API server has stored the revocation", || {
             let response = http.send("POST", &url, &headers, object.to_string().into_bytes());
-            [201, 409].contains(&response.ok()?.status).then_some(())
+            response.is_ok_and(|response| [201, 409].contains(&response.status))
         });
         let stored_at = Instant::now();
         fixture.webhook.until_denied(name, "", "", "");
@@ -431,7 +431,7 @@ fn partition_fails_closed_only_in_strict_mode() {
     for fixture in [&strict, &best_effort] {
         until("the revocation is seen after the partition", || {
             let response = fixture.webhook.review("during-partition", "", "", "");
-            (response.status == 200 && response.json()["status"]["denied"] == true).then_some(())
+            response.status == 200 && response.json()["status"]["denied"] == true
         });
         assert!(
             fixture
@@ -467,7 +467,7 @@ fn idle_store_stays_fresh_while_etcd_responds() {
             "after {:?}: {response:?}",
             start.elapsed()
         );
-        (start.elapsed() > Duration::from_secs(30)).then_some(())
+        start.elapsed() > Duration::from_secs(30)
     });
 
     // Without etcd, the API server keeps serving watches from its cache. The issuer must still
@@ -478,7 +478,7 @@ fn idle_store_stays_fresh_while_etcd_responds() {
     within(
         Duration::from_secs(40),
         "the strict replica returns 503",
-        || (fixture.webhook.review("anybody", "", "", "").status == 503).then_some(()),
+        || fixture.webhook.review("anybody", "", "", "").status == 503,
     );
     assert!(
         outage_start.elapsed() > Duration::from_secs(4),
@@ -487,13 +487,13 @@ fn idle_store_stays_fresh_while_etcd_responds() {
     );
     cluster.signal_etcd("CONT");
     until("the webhook responds normally again", || {
-        (fixture.webhook.review("anybody", "", "", "").status == 200).then_some(())
+        fixture.webhook.review("anybody", "", "", "").status == 200
     });
     // Once a minute, the issuer deletes the revocations that have expired by the API server's
     // clock.
     until("the expired revocation is deleted", || {
         let output = cluster.admin(&["get", "revocation", "expired"]);
-        (!output.status.success()).then_some(())
+        !output.status.success()
     });
 }
 
@@ -528,7 +528,6 @@ fn ignores_reserved_target_that_bypassed_admission() {
         )
         .status
         .success()
-        .then_some(())
     });
     fixture.wait_for_accepted_condition("unvalidated", "False");
     let condition = revocation(cluster, "unvalidated")["status"]["conditions"][0].take();

@@ -286,10 +286,7 @@ fn successful_revoke_ends_exactly_the_described_credentials() {
     for (flags, described) in table {
         let flags: Vec<_> = flags.split(' ').collect();
         until("all credentials work", || {
-            clients
-                .iter()
-                .all(|client| client.has_access())
-                .then_some(())
+            clients.iter().all(|client| client.has_access())
         });
         let watches = clients.map(Client::watch);
         let revoked = operator.run(&[&["revoke", "--require-known"], &flags[..]].concat());

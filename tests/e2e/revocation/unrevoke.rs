@@ -34,7 +34,7 @@ fn help_desk(name: &'static str, verbs: &str) -> (World, Machine) {
     let alice = world.machine_via_gateway("alice");
     until("the binding takes effect", || {
         let run = alice.kubectl(&["auth", "can-i", "delete", "revocations"]);
-        run.ok.then_some(())
+        run.ok
     });
     (world, alice)
 }
@@ -77,7 +77,7 @@ fn deletes_everything_and_then_waits_for_finalizers() {
             });
 
             until("the second revocation is deleted", || {
-                (!exists(&world, "plain")).then_some(())
+                !exists(&world, "plain")
             });
             let patch = r#"{"metadata":{"finalizers":null}}"#;
             admin(

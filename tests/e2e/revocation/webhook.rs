@@ -343,7 +343,7 @@ fn new_login_restores_access_unless_blocked() {
         "unrevoke lists the deleted revocations"
     );
     until("Alice has access again", || {
-        alice.get_credential(&world.issuer).ok.then_some(())
+        alice.get_credential(&world.issuer).ok
     });
     alice.kubectl(&["get", "pods"]).expect_ok();
 }

@@ -271,7 +271,6 @@ fn install_rancher_tokens(world: &World) {
         all_resources(world)
             .iter()
             .any(|(name, _)| name == "tokens")
-            .then_some(())
     });
 }
 
@@ -503,11 +502,10 @@ fn copied_directory_works_only_at_gateway_until_exit() {
     });
 
     until("the delegation is revoked", || {
-        (credentials
+        credentials
             .request(&world.issuer.url, "GET", pods_path, &[])
             .0
-            == 403)
-            .then_some(())
+            == 403
     });
     assert_no_long_delay("the copied credential is rejected", exited_at.elapsed());
 
@@ -524,11 +522,10 @@ fn copied_directory_works_only_at_gateway_until_exit() {
         );
         alice.gatepass(&["logout"]).expect_ok();
         until("the delegation is revoked", || {
-            (credentials
+            credentials
                 .request(&world.issuer.url, "GET", pods_path, &[])
                 .0
-                == 403)
-                .then_some(())
+                == 403
         });
     });
 }
@@ -620,11 +617,10 @@ fn delegated_clients_survive_token_renewal() {
         );
 
         until("the first token has expired", || {
-            (first_credentials
+            first_credentials
                 .request(&world.issuer.url, "GET", "/metrics", &[])
                 .0
-                == 401)
-                .then_some(())
+                == 401
         });
         world
             .cluster

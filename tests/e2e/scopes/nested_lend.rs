@@ -55,9 +55,7 @@ fn inner_access_ends_when_the_outer_program_exits() {
 
     under_lend(&alice, &agent).expect_ok();
 
-    until("the server is refused", || {
-        home.join("refused").exists().then_some(())
-    });
+    until("the server is refused", || home.join("refused").exists());
     let log = fs::read_to_string(home.join("server.log")).expect("the server has a log");
     assert!(log.contains("Gatepass: "), "{log}");
 }

@@ -56,9 +56,10 @@ fn notification_count(metrics: &str, outcome: &str) -> u32 {
     value.expect("the series exists").parse().expect("a number")
 }
 
+#[track_caller]
 fn wait_for_count(issuer: &Issuer, outcome: &str, expected: u32) {
     until(&format!("{expected} notifications are {outcome}"), || {
-        (notification_count(&issuer.metrics(), outcome) >= expected).then_some(())
+        notification_count(&issuer.metrics(), outcome) >= expected
     });
 }
 

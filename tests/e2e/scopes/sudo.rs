@@ -372,7 +372,7 @@ fn step_up_requires_mfa_but_keeps_session() {
     until("the session was refreshed twice", || {
         alice.forget_credential();
         alice.kubectl_without_terminal(&["get", "pods"]).expect_ok();
-        (world.idp.stats().refreshes() > before + 1).then_some(())
+        world.idp.stats().refreshes() > before + 1
     });
 }
 

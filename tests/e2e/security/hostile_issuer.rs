@@ -317,7 +317,7 @@ fn hanging_issuer_does_not_block_other_clusters() {
             .iter()
             .filter(|request| request.line == CERTIFICATE_REQUEST)
             .count();
-        (requests == 2).then_some(())
+        requests == 2
     });
 
     fixture.expect_honest_works("the session is not locked while a command waits for an issuer");

@@ -52,7 +52,7 @@ fn assert_one_signature_per_operation(name: &'static str, new_token: fn(&Path) -
     };
     assert_eq!(status(), 200);
     alice.gatepass(&["logout"]).expect_ok();
-    until("the session is revoked", || (status() == 401).then_some(()));
+    until("the session is revoked", || status() == 401);
     assert_eq!(token.sign_request_count(), 3);
 }
 

@@ -426,7 +426,7 @@ fn restart_keyring(machine: &Machine) {
     machine.signal_keyring("TERM");
     until("the keyring has restarted", || {
         let reply = default_collection();
-        (reply.contains("/collection/") && sender(&reply) != old_sender).then_some(())
+        reply.contains("/collection/") && sender(&reply) != old_sender
     });
 }
 

@@ -67,12 +67,12 @@ fn rotated_token_is_stored_in_restarted_keyring() {
     let before = world.issuer.connections();
     let kubectl = alice.start_kubectl(&["auth", "whoami"]);
     until("the refresh has begun", || {
-        (world.issuer.connections() > before).then_some(())
+        world.issuer.connections() > before
     });
 
     alice.signal_keyring("TERM");
     until("the keyring has restarted", || {
-        (connection_number(&alice, "sender") > old_keyring).then_some(())
+        connection_number(&alice, "sender") > old_keyring
     });
     world.idp.thaw();
 

@@ -191,7 +191,7 @@ fn killed_logout_can_be_repeated() {
         .spawn()
         .expect("the program runs");
     until("the provider has received the revocation request", || {
-        (world.idp.stats().requests(REVOCATION_PATH) == 1).then_some(())
+        world.idp.stats().requests(REVOCATION_PATH) == 1
     });
     logout.kill().expect("the child process can be killed");
     logout.wait().expect("the killed process exits");
@@ -222,7 +222,7 @@ fn revokes_token_rotated_by_concurrent_renewal() {
         .spawn()
         .expect("the program runs");
     until("the renewal has begun", || {
-        (world.idp.stats().requests("/token") > before).then_some(())
+        world.idp.stats().requests("/token") > before
     });
     alice.gatepass(&["logout"]).expect_ok();
     // The renewal may have succeeded or failed.

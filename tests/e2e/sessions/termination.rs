@@ -102,10 +102,11 @@ impl<'a> ScopedCommand<'a> {
         }
     }
 
+    #[track_caller]
     fn wait_for_message(&self, message: &str) {
         until(message, || {
-            let stderr = fs::read_to_string(self.machine.dir.join("home/stderr")).ok()?;
-            stderr.contains(message).then_some(())
+            let stderr = fs::read_to_string(self.machine.dir.join("home/stderr"));
+            stderr.is_ok_and(|stderr| stderr.contains(message))
         });
     }
 
@@ -130,12 +131,10 @@ fn list_pods(machine: &Machine, directory: &Path) -> CommandOutput {
     machine.kubectl_without_terminal(&[&kubeconfig, "get", "pods"])
 }
 
+#[track_caller]
 fn wait_until_revoked(machine: &Machine, directory: &Path) {
     until("access is revoked", || {
-        list_pods(machine, directory)
-            .stderr
-            .contains("revoked")
-            .then_some(())
+        list_pods(machine, directory).stderr.contains("revoked")
     });
 }
 
@@ -156,9 +155,7 @@ fn lend_renews_after_suspend() {
     let lend = ScopedCommand::start(&alice, LEND);
     let first_token = lend.token();
     clock.set(400);
-    until("the token is renewed", || {
-        (lend.token() != first_token).then_some(())
-    });
+    until("the token is renewed", || lend.token() != first_token);
     list_pods(&alice, &lend.directory).expect_ok();
 }
 
@@ -333,7 +330,7 @@ fn explicit_login_joins_pending_background_login() {
         let mut terminal = Terminal::start(alice.command("kubectl-gatepass").arg("login"));
         terminal.wait_for(&login_url);
         until("the login page opens again", || {
-            (alice.opened_urls() == [&*login_url; 2]).then_some(())
+            alice.opened_urls() == [&*login_url; 2]
         });
         alice.finish_login(&login_url);
         terminal.wait_for("logged in as alice");
@@ -410,7 +407,7 @@ fn kubectl_started_before_logout_does_not_log_in() {
     // for the plugin to detect the order.
     let started = Instant::now();
     until("the proxy has run for four seconds", || {
-        (started.elapsed().as_secs() >= 4).then_some(())
+        started.elapsed().as_secs() >= 4
     });
     alice.gatepass(&["logout"]).expect_ok();
     alice.run(
@@ -462,9 +459,7 @@ fn scoped_bearer_tokens_require_always_mode() {
         let lend = ScopedCommand::start(&alice, LEND);
         let first_token = lend.token();
         clock.set(400);
-        until("the token is renewed", || {
-            (lend.token() != first_token).then_some(())
-        });
+        until("the token is renewed", || lend.token() != first_token);
         assert_eq!(
             send_without_certificate(&lend, "GET", "/api/v1/namespaces/default/pods").0,
             expected_status

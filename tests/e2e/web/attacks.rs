@@ -114,7 +114,7 @@ fn rejects_cross_origin_requests() {
                 )
             })
             .collect();
-        forwarded_paths.contains(&"/own".into()).then_some(())
+        forwarded_paths.contains(&"/own".into())
     });
     assert_eq!(forwarded_paths, ["/own"]);
 

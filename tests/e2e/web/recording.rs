@@ -29,7 +29,7 @@ fn replay_matches_dashboard_output() {
         .edit(|config| config["recording"] = auditor.config_section());
     fixture.issuer.send_sighup();
     until("recording is on", || {
-        fixture.issuer.log().contains(r#""reloaded""#).then_some(())
+        fixture.issuer.log().contains(r#""reloaded""#)
     });
 
     let tab = fixture.browser("remy", "shop", "/ui/c/main/pods/shop/till");

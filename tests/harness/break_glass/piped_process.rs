@@ -65,6 +65,7 @@ impl PipedProcess {
     }
 
     /// Waits for `text` on stderr after the previous match, and returns the output in between.
+    #[track_caller]
     pub fn wait_for(&mut self, text: &str) -> String {
         let start = Instant::now();
         loop {
@@ -150,7 +151,7 @@ impl PipedProcess {
             poll_delay();
         };
         until("all of the program's output has been read", || {
-            (self.stdout.is_closed() && self.stderr.is_closed()).then_some(())
+            self.stdout.is_closed() && self.stderr.is_closed()
         });
         CommandOutput {
             ok: status.success(),

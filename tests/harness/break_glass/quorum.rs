@@ -217,9 +217,7 @@ impl Issuer {
         let count_before = reload_count();
         self.edit(|config| config["breakGlass"] = kits.clone());
         self.send_sighup();
-        until("the issuer has reloaded", || {
-            (reload_count() > count_before).then_some(())
-        });
+        until("the issuer has reloaded", || reload_count() > count_before);
     }
 }
 

@@ -102,6 +102,7 @@ impl CertClient {
 
     /// Lists pods until the response has this status. Returns the time since `start`, and the
     /// response.
+    #[track_caller]
     pub fn wait_for_status(&self, status: u16, start: Instant) -> (Duration, ApiResponse) {
         let response = until(&format!("the API server responds with {status}"), || {
             let response = self.list_pods();

@@ -199,7 +199,7 @@ impl Cluster {
                 "the API server exited: see the logs in {}",
                 dir.display()
             );
-            http.responds_ok(&format!("{url}/readyz")).then_some(())
+            http.responds_ok(&format!("{url}/readyz"))
         });
         Self {
             dir: dir.to_owned(),
@@ -392,7 +392,7 @@ impl Cluster {
                 "--as-group=gatepass:break-glass",
             ];
             let out = self.admin(&[&can_i[..], &impersonation].concat());
-            out.status.success().then_some(())
+            out.status.success()
         });
     }
 
@@ -457,7 +457,7 @@ impl Cluster {
                 "--as-group",
                 group,
             ]);
-            out.status.success().then_some(())
+            out.status.success()
         });
     }
 }
@@ -564,7 +564,7 @@ fn start_etcd(dir: &Path) -> (ManagedProcess, String) {
             "etcd exited: see {}",
             dir.join("etcd.log").display()
         );
-        http.responds_ok(&format!("{url}/health")).then_some(())
+        http.responds_ok(&format!("{url}/health"))
     });
     (etcd, url)
 }

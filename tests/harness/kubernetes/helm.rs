@@ -92,9 +92,10 @@ impl<'a> Release<'a> {
 
     /// Waits until the pods of earlier revisions have terminated, so that exactly `replicas` pods
     /// are left.
+    #[track_caller]
     pub fn wait_for_pods(&self, replicas: usize) {
         until("the old replicas have terminated", || {
-            (self.kubectl("get pods -o name").lines().count() == replicas).then_some(())
+            self.kubectl("get pods -o name").lines().count() == replicas
         });
     }
 

@@ -197,7 +197,7 @@ impl Node {
     fn load_busybox(&self) {
         until("containerd is ready (see containerd.log)", || {
             let out = self.command_in_node("ctr").arg("version").output();
-            out.expect("nsenter runs").status.success().then_some(())
+            out.expect("nsenter runs").status.success()
         });
         self.load_programs("busybox:1", &[]);
     }

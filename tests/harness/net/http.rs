@@ -14,6 +14,7 @@ use crate::system::process::HANG_TIMEOUT;
 
 /// Waits until the gateway closes a watch, by aborting it or with a last event. Panics if the API
 /// server ends the watch instead.
+#[track_caller]
 pub fn wait_until_closed(watch: Response) {
     let body =
         runtime().block_on(async { tokio::time::timeout(HANG_TIMEOUT, watch.bytes()).await });

@@ -104,6 +104,7 @@ impl Receiver {
     }
 
     /// Waits for the request with this index.
+    #[track_caller]
     pub fn wait_for_request(&self, index: usize) -> Received {
         until("the webhook is called", || {
             self.received().into_iter().nth(index)

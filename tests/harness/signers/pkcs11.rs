@@ -90,7 +90,7 @@ impl Pkcs11Token {
             StopSignal::Kill,
         ));
         until(&format!("the {name} socket exists"), || {
-            self.socket_dir.path().join(name).exists().then_some(())
+            self.socket_dir.path().join(name).exists()
         });
     }
 

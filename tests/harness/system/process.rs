@@ -240,22 +240,52 @@ pub fn open_for_append(path: &Path) -> File {
         .unwrap_or_else(|error| panic!("cannot write {}: {error}", path.display()))
 }
 
-/// Polls `probe` until it yields a value. After [`HANG_TIMEOUT`], the test fails with a message
-/// that names `condition`.
-pub fn until<T>(condition: &str, probe: impl FnMut() -> Option<T>) -> T {
+/// What a probe of [`until`] or [`within`] returns: a `bool`, or an `Option` if the test needs the
+/// value that it waited for.
+pub trait ProbeResult {
+    type Value;
+
+    fn into_value(self) -> Option<Self::Value>;
+}
+
+impl ProbeResult for bool {
+    type Value = ();
+
+    fn into_value(self) -> Option<()> {
+        self.then_some(())
+    }
+}
+
+impl<T> ProbeResult for Option<T> {
+    type Value = T;
+
+    fn into_value(self) -> Self {
+        self
+    }
+}
+
+/// Polls `probe` until it returns `true` or a value. After [`HANG_TIMEOUT`], the test fails with a
+/// message that names `condition`.
+#[track_caller]
+pub fn until<R: ProbeResult>(condition: &str, probe: impl FnMut() -> R) -> R::Value {
     within(HANG_TIMEOUT, condition, probe)
 }
 
-/// Polls `probe` until it yields a value. After `limit`, the test fails with a message that names
-/// `condition`.
+/// Polls `probe` until it returns `true` or a value. After `limit`, the test fails with a message
+/// that names `condition`.
 ///
 /// Prefer [`until`]. Use this function only for a wait longer than [`HANG_TIMEOUT`], or when the
 /// test depends on the limit because a timer or an expiry would eventually satisfy the condition
 /// even if the product were broken. In that case, name the timer in a comment.
-pub fn within<T>(limit: Duration, condition: &str, mut probe: impl FnMut() -> Option<T>) -> T {
+#[track_caller]
+pub fn within<R: ProbeResult>(
+    limit: Duration,
+    condition: &str,
+    mut probe: impl FnMut() -> R,
+) -> R::Value {
     let start = Instant::now();
     loop {
-        if let Some(value) = probe() {
+        if let Some(value) = probe().into_value() {
             return value;
         }
         assert!(

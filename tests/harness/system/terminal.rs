@@ -85,6 +85,7 @@ impl Terminal {
     }
 
     /// Waits for `text` after the previous match, and returns the output in between.
+    #[track_caller]
     pub fn wait_for(&mut self, text: &str) -> String {
         let found = self.wait_for_any(&[text]);
         let (_, preceding_output) = found.unwrap_or_else(|| {
@@ -98,6 +99,7 @@ impl Terminal {
 
     /// Waits for the first of `patterns` to appear. Returns its index and the output before it, or
     /// `None` if the program has exited.
+    #[track_caller]
     pub fn wait_for_any(&mut self, patterns: &[&str]) -> Option<(usize, String)> {
         let start = Instant::now();
         loop {
@@ -130,7 +132,7 @@ impl Terminal {
             let modes = tcgetattr(keyboard)
                 .expect("the descriptor is a terminal")
                 .local_modes;
-            (!modes.contains(LocalModes::ECHO)).then_some(())
+            !modes.contains(LocalModes::ECHO)
         });
         self.press(&format!("{secret}\n"));
     }
@@ -187,7 +189,7 @@ impl Terminal {
             poll_delay();
         };
         until("all of the program's output has been read", || {
-            self.buffer.is_closed().then_some(())
+            self.buffer.is_closed()
         });
         TerminalOutput {
             status,

@@ -121,12 +121,10 @@ impl<'a> ControlPlane<'a> {
             StopSignal::Kill,
         );
 
-        until("the manifest is removed", || {
-            (!manifest.exists()).then_some(())
-        });
+        until("the manifest is removed", || !manifest.exists());
         self.api_server = None;
 
-        until("the manifest is back", || manifest.exists().then_some(()));
+        until("the manifest is back", || manifest.exists());
         self.follow_manifest();
         assert!(until("the commands return", || shell.exit_status()).success());
     }
@@ -176,12 +174,7 @@ impl<'a> ControlPlane<'a> {
                 process.exit_status().is_none(),
                 "the API server exited: see kube-apiserver.log"
             );
-            readyz
-                .output()
-                .expect("kubectl runs")
-                .status
-                .success()
-                .then_some(())
+            readyz.output().expect("kubectl runs").status.success()
         });
         self.api_server = Some((process, manifest));
     }

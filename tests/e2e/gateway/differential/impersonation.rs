@@ -155,7 +155,7 @@ fn constrained_verbs_work_where_the_version_is_restricted() {
         "system:public-info-viewer",
     ]);
     until("the version is restricted", || {
-        (direct.send("GET /version", &[], "").status == 403).then_some(())
+        direct.send("GET /version", &[], "").status == 403
     });
 
     assert!(impersonate(&gateway, &[TARGET], &format!("{LIST}/web")).is_some());

@@ -15,13 +15,10 @@ use super::{assert_line, check};
 static DIRS: TestDirs = TestDirs::new("alerts");
 
 /// Also asserts that the issuer stays ready, which break-glass depends on.
+#[track_caller]
 fn wait_for_sample(issuer: &Issuer, sample: &str) {
     until(sample, || {
-        issuer
-            .metrics()
-            .lines()
-            .any(|line| line == sample)
-            .then_some(())
+        issuer.metrics().lines().any(|line| line == sample)
     });
     assert_eq!(issuer.readiness().status, 200);
 }

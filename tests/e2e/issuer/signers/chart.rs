@@ -98,10 +98,11 @@ fn signer_values_flag(name: &'static str, mut signer: Value) -> String {
     format!("--values {}", file.display())
 }
 
+#[track_caller]
 fn wait_for_new_pods(release: &Release<'_>) {
     release.kubectl("rollout status deployment gatepass --timeout=180s");
     until("the old replicas are gone", || {
-        (release.kubectl("get pods -o name").lines().count() == 2).then_some(())
+        release.kubectl("get pods -o name").lines().count() == 2
     });
 }
 
@@ -134,7 +135,6 @@ fn external_signer_makes_stolen_secret_useless() {
         release
             .kubectl("rollout status deployment gatepass --watch=false")
             .contains("successfully")
-            .then_some(())
     });
     wait_for_new_pods(&release);
     clients.expect_no_failure();
@@ -226,7 +226,7 @@ fn agent_sidecar_recovers_without_restart() {
         .expect_refused(&["the issuer's SSH agent failed to sign"]);
     hsm.shell("mv away tokens");
     until("a new agent signs", || {
-        lee.kubectl(&["get", "--raw=/api"]).ok.then_some(())
+        lee.kubectl(&["get", "--raw=/api"]).ok
     });
     assert_eq!(
         release.kubectl("get pods -o jsonpath={..restartCount}"),

@@ -105,7 +105,7 @@ impl<'a> Fixture<'a> {
         let issuer = setup.serve();
         let webhook = Webhook::from_files(&files);
         until("the issuer has loaded the revocations", || {
-            (webhook.review("nobody", "", "", "").status == 200).then_some(())
+            webhook.review("nobody", "", "", "").status == 200
         });
         Self {
             cluster,
@@ -125,17 +125,18 @@ impl<'a> Fixture<'a> {
             .expect("no thread panics while holding the lock")
             .push(replica);
         until("the issuer has loaded the revocations", || {
-            (webhook.review("nobody", "", "", "").status == 200).then_some(())
+            webhook.review("nobody", "", "", "").status == 200
         });
         webhook
     }
 
     /// Waits until the revocation's `Accepted` condition has this status.
+    #[track_caller]
     pub(super) fn wait_for_accepted_condition(&self, name: &str, status: &str) {
         until("the Accepted condition is set", || {
             let object = revocation(self.cluster, name);
             let condition = &object["status"]["conditions"][0];
-            (condition["type"] == "Accepted" && condition["status"] == status).then_some(())
+            condition["type"] == "Accepted" && condition["status"] == status
         });
     }
 }
@@ -210,6 +211,7 @@ impl Webhook {
     }
 
     /// Waits until the request is denied, and returns the reason.
+    #[track_caller]
     pub(crate) fn until_denied(
         &self,
         user: &str,

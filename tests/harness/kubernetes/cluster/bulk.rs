@@ -57,9 +57,7 @@ impl Cluster {
             "the API server's cache contains the new objects",
             || {
                 let list = self.admin(&["get", "--raw", &cache_query]).stdout;
-                String::from_utf8_lossy(&list)
-                    .contains(&last_name)
-                    .then_some(())
+                String::from_utf8_lossy(&list).contains(&last_name)
             },
         );
     }

@@ -48,7 +48,7 @@ impl Cluster {
                 .lock()
                 .expect("the mutex is not poisoned")
                 .clone();
-            (self.advertised_cas() == subjects(&bundle)).then_some(())
+            self.advertised_cas() == subjects(&bundle)
         });
     }
 

@@ -48,7 +48,7 @@ impl Twin {
 
         let http = Http::trusting(&cluster.ca);
         let url = format!("https://localhost:{port}/readyz");
-        until("the twin is ready", || http.responds_ok(&url).then_some(()));
+        until("the twin is ready", || http.responds_ok(&url));
         Self {
             port,
             process,
