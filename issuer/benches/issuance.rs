@@ -89,9 +89,18 @@ fn build_request(cluster: &Cluster, idp: &Idp, with_login_token: bool) -> Reques
         .map(|n| format!("engineering-team-{n:0>10}"))
         .collect();
     let mut claims = json!({
-        "iss": "https://idp.test", "aud": "gatepass", "sub": "0f1e2d3c-4b5a-6978-8796-a5b4c3d2e1f0", "iat": NOW,
-        "exp": NOW.add_seconds(3600), "nonce": session.nonce(), "preferred_username": "alice@example.com", "groups": groups,
-        "auth_time": NOW, "jti": "6e0f2b7c-1c2d-4f7e-9d53-5a4b3c2d1e0f", "name": "Alice Example", "azp": "gatepass",
+        "iss": "https://idp.test",
+        "aud": "gatepass",
+        "sub": "0f1e2d3c-4b5a-6978-8796-a5b4c3d2e1f0",
+        "iat": NOW,
+        "exp": NOW.add_seconds(3600),
+        "nonce": session.nonce(),
+        "preferred_username": "alice@example.com",
+        "groups": groups,
+        "auth_time": NOW,
+        "jti": "6e0f2b7c-1c2d-4f7e-9d53-5a4b3c2d1e0f",
+        "name": "Alice Example",
+        "azp": "gatepass",
     });
     let mut body = json!({"csr": fakes::csr(CsrKey::P256)});
     if with_login_token {

@@ -179,8 +179,12 @@ async fn build_issuer(dir: &std::path::Path) -> (App, Webhooks, Arc<Client>) {
     let audit_file =
         std::fs::File::create(dir.join("audit.jsonl")).expect("the directory is writable");
     let kubeconfig = dir.join("nobody.kubeconfig");
-    let anonymous_kubeconfig = r#"{"current-context": "c", "clusters": [{"name": "c", "cluster": {"server": "http://127.0.0.1:1"}}],
-        "users": [{"name": "u", "user": {}}], "contexts": [{"name": "c", "context": {"cluster": "c", "user": "u"}}]}"#;
+    let anonymous_kubeconfig = r#"{
+        "current-context": "c",
+        "clusters": [{"name": "c", "cluster": {"server": "http://127.0.0.1:1"}}],
+        "users": [{"name": "u", "user": {}}],
+        "contexts": [{"name": "c", "context": {"cluster": "c", "user": "u"}}]
+    }"#;
     std::fs::write(&kubeconfig, anonymous_kubeconfig).expect("the directory is writable");
     let revocations = Arc::new(RevocationCache::new(Mode::BestEffort));
     let client_config = store::client_config(Some(&kubeconfig))
@@ -224,10 +228,18 @@ fn tls_connector(dir: &std::path::Path) -> TlsConnector {
 
 fn review_request() -> Vec<u8> {
     let review = serde_json::json!({
-        "kind": "SubjectAccessReview", "apiVersion": "authorization.k8s.io/v1", "metadata": {},
+        "kind": "SubjectAccessReview",
+        "apiVersion": "authorization.k8s.io/v1",
+        "metadata": {},
         "spec": {
-            "resourceAttributes": {"namespace": "default", "verb": "list", "version": "v1", "resource": "pods"},
-            "user": "alice@example.com", "uid": "wgpt3ylysjjcwdof44ls52t7nq",
+            "resourceAttributes": {
+                "namespace": "default",
+                "verb": "list",
+                "version": "v1",
+                "resource": "pods",
+            },
+            "user": "alice@example.com",
+            "uid": "wgpt3ylysjjcwdof44ls52t7nq",
             "groups": ["platform-sre", "engineering", "view-all", "system:authenticated"],
             "extra": {"authentication.kubernetes.io/credential-id": [credential_id(u32::MAX)]},
         },

@@ -423,8 +423,14 @@ mod tests {
             NOW.add_seconds(600),
         );
         let claims = json!({
-            "provider": "https://idp.test", "username": "alice", "uid": "", "groups": [], "marker": marker, "credentialId": "",
-            "bound": true, "key": "",
+            "provider": "https://idp.test",
+            "username": "alice",
+            "uid": "",
+            "groups": [],
+            "marker": marker,
+            "credentialId": "",
+            "bound": true,
+            "key": "",
         });
         let token = cluster.encode_with_mac(MacDomain::GatewayToken, &claims);
         cluster.authenticate_token(&token).unwrap()
@@ -446,7 +452,12 @@ mod tests {
         };
         assert_eq!(aged(12 * 3600 - 1), Ok(()));
         assert_eq!(aged(12 * 3600), Err(AccessDenied::SessionExpired));
-        let scope = |until: Timestamp| json!({"purpose": {"by": "claude", "until": until}, "session": "a-b"});
+        let scope = |until: Timestamp| {
+            json!({
+                "purpose": {"by": "claude", "until": until},
+                "session": "a-b",
+            })
+        };
         let lent =
             |until| authorize(&|login| login.scope = serde_json::from_value(scope(until)).unwrap());
         assert_eq!(lent(NOW.add_seconds(1)), Ok(()));

@@ -70,7 +70,10 @@ fn init_with_kubeconfig(dir: &Path) -> String {
     reason = "the sleep keeps a watch open, as an API server does"
 )]
 fn start_api_server() -> std::net::SocketAddr {
-    const LIST: &str = r#"{"kind":"RevocationList","apiVersion":"gatepass.dev/v1alpha1","metadata":{"resourceVersion":"1"},"items":[]}"#;
+    const LIST: &str = concat!(
+        r#"{"kind":"RevocationList","apiVersion":"gatepass.dev/v1alpha1","#,
+        r#""metadata":{"resourceVersion":"1"},"items":[]}"#
+    );
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     let respond = |stream: TcpStream| {
@@ -167,8 +170,14 @@ fn check_rejects_overlapping_group_prefixes() {
     let mut yaml: Value =
         serde_saphyr::from_str(&std::fs::read_to_string(&config).unwrap()).unwrap();
     let provider = |name: &str| {
-        let mappings = json!({"username": {"claim": "sub", "prefix": name}, "groups": {"claim": "groups", "prefix": ""}});
-        json!({"issuer": {"url": format!("https://{name}.test"), "audiences": ["gatepass"]}, "claimMappings": mappings})
+        let mappings = json!({
+            "username": {"claim": "sub", "prefix": name},
+            "groups": {"claim": "groups", "prefix": ""},
+        });
+        json!({
+            "issuer": {"url": format!("https://{name}.test"), "audiences": ["gatepass"]},
+            "claimMappings": mappings,
+        })
     };
     yaml["authentication"] = json!({"jwt": [provider("own"), provider("partner")]});
     std::fs::write(&config, yaml.to_string()).unwrap();

@@ -55,8 +55,12 @@ fn kubeconfig(user: Value) -> String {
     let issuer = json!({"issuer": "https://issuer.example.com"});
     let extensions = json!([{"name": "client.authentication.k8s.io/exec", "extension": issuer}]);
     json!({
-        "kind": "Config", "users": [{"name": "g", "user": user}],
-        "clusters": [{"name": "c", "cluster": {"server": "https://api.example.com", "extensions": extensions}}],
+        "kind": "Config",
+        "users": [{"name": "g", "user": user}],
+        "clusters": [{
+            "name": "c",
+            "cluster": {"server": "https://api.example.com", "extensions": extensions},
+        }],
         "contexts": [{"name": "prod", "context": {"cluster": "c", "user": "g"}}],
     })
     .to_string()
@@ -64,8 +68,11 @@ fn kubeconfig(user: Value) -> String {
 
 fn valid_user() -> Value {
     json!({"exec": {
-        "apiVersion": "client.authentication.k8s.io/v1", "command": "kubectl-gatepass", "args": ["get-credential"],
-        "interactiveMode": "IfAvailable", "provideClusterInfo": true,
+        "apiVersion": "client.authentication.k8s.io/v1",
+        "command": "kubectl-gatepass",
+        "args": ["get-credential"],
+        "interactiveMode": "IfAvailable",
+        "provideClusterInfo": true,
     }})
 }
 
@@ -137,8 +144,15 @@ fn reports_kubectl_connection_error() {
 
 fn issuer(url: &str) -> Value {
     json!({
-        "url": url, "clusterId": url, "clusterName": "c",
-        "identityProvider": {"issuer": url, "clientId": "k", "scopes": [], "maxTokenAgeSeconds": 600},
+        "url": url,
+        "clusterId": url,
+        "clusterName": "c",
+        "identityProvider": {
+            "issuer": url,
+            "clientId": "k",
+            "scopes": [],
+            "maxTokenAgeSeconds": 600,
+        },
     })
 }
 
@@ -211,8 +225,15 @@ fn large_fleet_stays_within_file_limit() {
     });
     let issuer = |number| {
         json!({
-            "url": format!("{url}/{number}"), "clusterId": format!("{number}"), "clusterName": "c",
-            "identityProvider": {"issuer": url, "clientId": "k", "scopes": [], "maxTokenAgeSeconds": 600},
+            "url": format!("{url}/{number}"),
+            "clusterId": format!("{number}"),
+            "clusterName": "c",
+            "identityProvider": {
+                "issuer": url,
+                "clientId": "k",
+                "scopes": [],
+                "maxTokenAgeSeconds": 600,
+            },
         })
     };
     let issuers: Vec<_> = (0..CLUSTERS).map(issuer).collect();

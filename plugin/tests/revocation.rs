@@ -31,9 +31,14 @@ impl OperatorHome {
     /// Sets the status that kubectl returns for a revocation. Each condition is a type, a reason
     /// and a message.
     fn set_conditions(&self, conditions: &[(&str, &str, &str)]) {
-        let conditions = conditions.iter().map(
-            |(kind, reason, message)| json!({"type": kind, "status": "True", "reason": reason, "message": message}),
-        );
+        let conditions = conditions.iter().map(|(kind, reason, message)| {
+            json!({
+                "type": kind,
+                "status": "True",
+                "reason": reason,
+                "message": message,
+            })
+        });
         let object = json!({"status": {"conditions": conditions.collect::<Value>()}});
         self.write("list", &object.to_string());
     }
@@ -347,7 +352,12 @@ fn refuses_to_run_as_exec_plugin() {
 #[test]
 fn unrevoke_deletes_by_name_or_target() {
     let home = OperatorHome::new();
-    let item = |name: &str, user: &str| json!({"metadata": {"name": name}, "spec": {"target": {"user": user}}});
+    let item = |name: &str, user: &str| {
+        json!({
+            "metadata": {"name": name},
+            "spec": {"target": {"user": user}},
+        })
+    };
     let items = [item("a", "alice"), item("b", "alice"), item("c", "bob")];
     home.write("list", &json!({"items": items}).to_string());
     let deleted_names = |args: &[&str]| {

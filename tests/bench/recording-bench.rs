@@ -247,8 +247,20 @@ fn measure_list(counts: [usize; 2]) -> Result<(), Box<dyn Error>> {
             let started =
                 datetime!(2025-12-31 12:00 UTC) - time::Duration::days((number % DAYS) as i64);
             let id = format!("{}T120000Z-{number:012x}", started.date());
-            let session = json!({"id": id, "username": "alice", "namespace": "shop", "pod": "web", "command": ["sh"]});
-            let header = json!({"version": 2, "width": 80, "height": 24, "timestamp": started.unix_timestamp(), "gatepass": session});
+            let session = json!({
+                "id": id,
+                "username": "alice",
+                "namespace": "shop",
+                "pod": "web",
+                "command": ["sh"],
+            });
+            let header = json!({
+                "version": 2,
+                "width": 80,
+                "height": 24,
+                "timestamp": started.unix_timestamp(),
+                "gatepass": session,
+            });
             let recording = store.join(started.date().to_string()).join(id);
             fs::create_dir_all(&recording)?;
             fs::write(

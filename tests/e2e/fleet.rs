@@ -287,8 +287,12 @@ fn direct_mode_fleet_confirms_new_ca_and_ignores_other_contexts() {
     let bob = Machine::new(&world.dir.join("bob"), "bob", &world.idp);
     let unrelated_server = LoadBalancer::start(world.cluster.port());
     bob.write_kubeconfig(&json!({
-        "apiVersion": "v1", "kind": "Config",
-        "clusters": [{"name": "direct", "cluster": {"server": format!("https://localhost:{}", unrelated_server.port)}}],
+        "apiVersion": "v1",
+        "kind": "Config",
+        "clusters": [{
+            "name": "direct",
+            "cluster": {"server": format!("https://localhost:{}", unrelated_server.port)},
+        }],
         "contexts": [{"name": "direct", "context": {"cluster": "direct", "user": "admin"}}],
         "users": [{"name": "admin", "user": {"token": "secret"}}],
     }));

@@ -30,11 +30,21 @@ fn dashboard_works_when_installed_by_chart() {
     let ca = TestCa::new("Example Corporation");
     let certificate = ca.server();
     release.node.apply(&json!({
-        "apiVersion": "v1", "kind": "Secret", "metadata": {"name": "tls", "namespace": "browsers"},
-        "stringData": {"tls.crt": certificate.certificate, "tls.key": certificate.key, "ca.crt": ca.pem()},
+        "apiVersion": "v1",
+        "kind": "Secret",
+        "metadata": {"name": "tls", "namespace": "browsers"},
+        "stringData": {
+            "tls.crt": certificate.certificate,
+            "tls.key": certificate.key,
+            "ca.crt": ca.pem(),
+        },
     }));
     release.kubectl("label namespace browsers pod-security.kubernetes.io/enforce=restricted");
-    release.helm("install", "--wait --set web.enabled=true,web.image=headlamp:test,tls.secret=tls,config.listen.tls.authority=/run/tls/ca.crt");
+    release.helm(
+        "install",
+        "--wait --set web.enabled=true,web.image=headlamp:test,\
+         tls.secret=tls,config.listen.tls.authority=/run/tls/ca.crt",
+    );
     let mounts = release
         .kubectl("get pods -o 'jsonpath={.items[0].spec.initContainers[*].volumeMounts[*].name}'");
     assert_eq!(
@@ -410,9 +420,9 @@ fn approval_requires_genuine_form_and_fresh_login() {
 
     // Simulate an attacker who removed `prompt` and `max_age` from the login URL, so that the
     // provider reuses an old login.
-    fixture.idp.set(
-        &json!({"tamper": {"authorization_code": {"auth_time": harness::system::paths::unix_time() - 600}}}),
-    );
+    fixture.idp.set(&json!({"tamper": {"authorization_code": {
+        "auth_time": harness::system::paths::unix_time() - 600,
+    }}}));
     ben.press("Approve")
         .log_in("ben")
         .check_accessibility("old-login")

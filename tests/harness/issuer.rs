@@ -157,8 +157,11 @@ impl IssuerSetup {
             .expect("the test owns the file");
         write_atomically(&dir.join("serving-ca.crt"), &test_ca.pem());
         setup.edit(|config| {
-            config["listen"]["tls"] =
-                json!({"certificate": "serving.crt", "key": "serving.key", "authority": "serving-ca.crt"});
+            config["listen"]["tls"] = json!({
+                "certificate": "serving.crt",
+                "key": "serving.key",
+                "authority": "serving-ca.crt",
+            });
             config["listen"]["healthAddress"] = format!("127.0.0.1:{health_port}").into();
             // oidc-provider issues no refresh token without this parameter.
             client_config(config)["parameters"] = json!({"prompt": "consent"});

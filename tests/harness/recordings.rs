@@ -118,7 +118,11 @@ impl Bucket {
         fs::create_dir_all(dir).expect("the directory is writable");
         let credentials =
             json!({"accessKey": S3_CREDENTIALS[0].1, "secretKey": S3_CREDENTIALS[1].1});
-        let user = json!({"name": "gatepass", "credentials": [credentials], "actions": ["Read", "Write", "List"]});
+        let user = json!({
+            "name": "gatepass",
+            "credentials": [credentials],
+            "actions": ["Read", "Write", "List"],
+        });
         write_secret(
             &dir.join("s3.json"),
             &json!({"identities": [user]}).to_string(),

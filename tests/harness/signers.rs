@@ -128,8 +128,16 @@ impl Vault {
     /// for an issuer in `namespace`.
     pub fn start(dir: &Path, host: &str, cluster: &Cluster, namespace: &str) -> Self {
         let server = Server::start(dir, host, |port| {
-            let listener = json!({"address": format!("{host}:{port}"), "tls_cert_file": "server.crt", "tls_key_file": "server.key"});
-            let config = json!({"storage": {"inmem": {}}, "listener": {"tcp": listener}, "disable_clustering": true});
+            let listener = json!({
+                "address": format!("{host}:{port}"),
+                "tls_cert_file": "server.crt",
+                "tls_key_file": "server.key",
+            });
+            let config = json!({
+                "storage": {"inmem": {}},
+                "listener": {"tcp": listener},
+                "disable_clustering": true,
+            });
             write_atomically(&dir.join("config.json"), &config.to_string());
             let mut bao = Command::new(signer_program("bao"));
             bao.args(["server", "-config=config.json"]);
@@ -154,7 +162,8 @@ impl Vault {
         let reviewer_token = kubectl(format!("create token vault -n {namespace}"));
         vault.shell(&format!(
             "vault auth enable kubernetes
-             vault write auth/kubernetes/config kubernetes_host={} kubernetes_ca_cert='{}' disable_local_ca_jwt=true token_reviewer_jwt={reviewer_token}",
+             vault write auth/kubernetes/config kubernetes_host={} kubernetes_ca_cert='{}' \
+               disable_local_ca_jwt=true token_reviewer_jwt={reviewer_token}",
             cluster.url, cluster.ca,
         ));
         let blocks = code_blocks("docs/keys.md", "sh");
@@ -247,7 +256,11 @@ impl KeyService for Aws {
     fn config_section(&self) -> Value {
         self.server.config_section(
             "aws",
-            json!({"key": self.account["key"], "role": self.account["role"], "stsUrl": self.server.url}),
+            json!({
+                "key": self.account["key"],
+                "role": self.account["role"],
+                "stsUrl": self.server.url,
+            }),
         )
     }
 

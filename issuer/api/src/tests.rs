@@ -25,19 +25,41 @@ fn debug_redacts_tokens() {
         from_value(json!({"idToken": "secret-one", "loginToken": "secret-two", "csr": "c"}))
             .unwrap();
     let response: CertificateResponse = from_value(json!({
-        "certificate": "c", "notBefore": "", "notAfter": "", "credentialId": "", "pass": "secret-three", "username": "", "uid": "",
-        "groups": [], "session": "", "sessionEnd": "", "bound": true, "serverTime": "",
-    })).unwrap();
+        "certificate": "c",
+        "notBefore": "",
+        "notAfter": "",
+        "credentialId": "",
+        "pass": "secret-three",
+        "username": "",
+        "uid": "",
+        "groups": [],
+        "session": "",
+        "sessionEnd": "",
+        "bound": true,
+        "serverTime": "",
+    }))
+    .unwrap();
     assert!(!format!("{request:?} {response:?}").contains("secret"));
 }
 
 #[test]
 fn tolerates_unknown_response_content() {
     let info: ClusterInfo = from_value(json!({
-        "clusterId": "c", "name": "n", "url": "https://i", "serverTime": "2026-11-22T00:00:00Z", "new": 1,
-        "identityProviders": [{"issuer": "https://idp", "clientId": "k", "scopes": ["openid"],
-            "flows": ["browser", "carrier-pigeon"], "binding": "loose", "maxTokenAgeSeconds": 600}],
-        "certificate": {"maxTtlSeconds": 600}, "session": {"maxSeconds": 43200}
+        "clusterId": "c",
+        "name": "n",
+        "url": "https://i",
+        "serverTime": "2026-11-22T00:00:00Z",
+        "new": 1,
+        "identityProviders": [{
+            "issuer": "https://idp",
+            "clientId": "k",
+            "scopes": ["openid"],
+            "flows": ["browser", "carrier-pigeon"],
+            "binding": "loose",
+            "maxTokenAgeSeconds": 600,
+        }],
+        "certificate": {"maxTtlSeconds": 600},
+        "session": {"maxSeconds": 43200},
     }))
     .unwrap();
     let idp = &info.identity_providers[0];

@@ -86,7 +86,12 @@ mod tests {
         let second = render(&parse(&[]).unwrap(), "dev", "https://b", None).unwrap();
         let file: Value = serde_saphyr::from_str(&format!("clusters:\n{first}{second}")).unwrap();
         let expected = json!([
-            {"name": "eu", "url": "https://a", "caHash": "sha256:00", "labels": {"pci": "true", "tier": "1"}},
+            {
+                "name": "eu",
+                "url": "https://a",
+                "caHash": "sha256:00",
+                "labels": {"pci": "true", "tier": "1"},
+            },
             {"name": "dev", "url": "https://b"},
         ]);
         assert_eq!(file["clusters"], expected);

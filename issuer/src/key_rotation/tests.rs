@@ -50,7 +50,12 @@ impl Fixture {
     }
 
     fn add_pod(&self, name: &str, node: Value, phase: &str) {
-        let pod = json!({"kind": "Pod", "metadata": {"name": name}, "spec": {"nodeName": node, "containers": []}, "status": {"phase": phase}});
+        let pod = json!({
+            "kind": "Pod",
+            "metadata": {"name": name},
+            "spec": {"nodeName": node, "containers": []},
+            "status": {"phase": phase},
+        });
         self.api_server.state().insert(name, pod);
     }
 

@@ -170,7 +170,12 @@ mod tests {
     #[tokio::test]
     async fn redeem_tolerates_nonstandard_token_response() {
         let provider = FakeProvider::start().await;
-        let response = json!({"access_token": "a", "expires_in": "3599", "scope": ["openid"], "id_token": "as.it.is"});
+        let response = json!({
+            "access_token": "a",
+            "expires_in": "3599",
+            "scope": ["openid"],
+            "id_token": "as.it.is",
+        });
         provider.respond("/token", &response.to_string());
 
         assert_eq!(redeem(&provider, None).await.unwrap().expose(), "as.it.is");

@@ -109,10 +109,15 @@ mod tests {
         let _logging = tracing::subscriber::set_default(subscriber.finish());
         let id = "a".repeat(26);
         let event = json!({
-            "userAgent": "x".repeat(300), "requestReceivedTimestamp": "2026-09-21T14:13:20.123456Z",
+            "userAgent": "x".repeat(300),
+            "requestReceivedTimestamp": "2026-09-21T14:13:20.123456Z",
             "user": {
                 "username": "idp:\u{202e}bob",
-                "groups": ["dev\n", format!("gatepass:session:{id}-{id}:1790000000:1790000600:{id}"), "sre"],
+                "groups": [
+                    "dev\n",
+                    format!("gatepass:session:{id}-{id}:1790000000:1790000600:{id}"),
+                    "sre",
+                ],
             },
         });
         let event = event.to_string();

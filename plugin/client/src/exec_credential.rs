@@ -257,8 +257,9 @@ mod tests {
 
     #[test]
     fn parses_kubectl_request() {
-        let text = r#"{"kind":"ExecCredential","apiVersion":"client.authentication.k8s.io/v1beta1","spec":{"cluster":
-            {"server":"https://h:6443","insecure-skip-tls-verify":true,"config":{"issuer":"https://i"}},"interactive":true}}"#;
+        let text = r#"{"kind":"ExecCredential","apiVersion":"client.authentication.k8s.io/v1beta1",
+            "spec":{"cluster":{"server":"https://h:6443","insecure-skip-tls-verify":true,
+            "config":{"issuer":"https://i"}},"interactive":true}}"#;
         let info = parse_info(text);
         assert_eq!(info.api_version, "client.authentication.k8s.io/v1beta1");
         assert!(info.interactive);
@@ -267,8 +268,10 @@ mod tests {
 
     #[test]
     fn recognizes_client_go() {
-        let kube_rs = r#"{"kind":"ExecCredential","apiVersion":"client.authentication.k8s.io/v1","spec":{"interactive":true}}"#;
-        let python = r#"{"apiVersion": "client.authentication.k8s.io/v1", "kind": "ExecCredential", "spec": {}}"#;
+        let kube_rs = r#"{"kind":"ExecCredential","apiVersion":"client.authentication.k8s.io/v1",
+            "spec":{"interactive":true}}"#;
+        let python = r#"{"apiVersion": "client.authentication.k8s.io/v1", "kind": "ExecCredential",
+            "spec": {}}"#;
         assert!(parse_info(&format!("{kube_rs}\n")).is_client_go);
         assert!(!parse_info(kube_rs).is_client_go);
         assert!(!parse_info(&format!("{python}\n")).is_client_go);
@@ -310,7 +313,8 @@ mod tests {
 
     #[test]
     fn treats_null_extension_as_absent() {
-        let text = r#"{"apiVersion":"client.authentication.k8s.io/v1","spec":{"cluster":{"server":"s","config":null}}}"#;
+        let text = r#"{"apiVersion":"client.authentication.k8s.io/v1",
+            "spec":{"cluster":{"server":"s","config":null}}}"#;
         assert_eq!(parse_info(text).cluster.config, None);
         assert!(!parse_info(text).interactive);
     }
@@ -338,8 +342,15 @@ mod tests {
         let credential: Value = serde_json::from_slice(&out).unwrap();
         assert_eq!(
             credential,
-            json!({"apiVersion": "client.authentication.k8s.io/v1beta1", "kind": "ExecCredential", "status": {
-                "clientCertificateData": "CERT", "clientKeyData": "KEY", "expirationTimestamp": "2026-11-22T01:02:03Z"}})
+            json!({
+                "apiVersion": "client.authentication.k8s.io/v1beta1",
+                "kind": "ExecCredential",
+                "status": {
+                    "clientCertificateData": "CERT",
+                    "clientKeyData": "KEY",
+                    "expirationTimestamp": "2026-11-22T01:02:03Z",
+                },
+            })
         );
     }
 }

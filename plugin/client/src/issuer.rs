@@ -583,7 +583,13 @@ mod tests {
     fn outages_are_not_permanent_errors() {
         let refusal = |code: &str| {
             let problem = serde_json::json!({
-                "type": "t", "title": "t", "status": 403, "code": code, "detail": "d", "requestId": "r", "serverTime": "s",
+                "type": "t",
+                "title": "t",
+                "status": 403,
+                "code": code,
+                "detail": "d",
+                "requestId": "r",
+                "serverTime": "s",
             });
             let problem = serde_json::from_value(problem).unwrap();
             IssuerError::Refused(Box::new(IssuerRefusal {

@@ -243,7 +243,11 @@ mod tests {
         for cluster in [
             json!({"server": "s", "config": {"issuer": session.issuer}}),
             json!({"server": session.issuer, "config": {"issuer": session.issuer}}),
-            json!({"server": "s", "config": null, "certificate-authority-data": BASE64.encode(session.server_ca.as_ref().unwrap().as_bytes())}),
+            json!({
+                "server": "s",
+                "config": null,
+                "certificate-authority-data": BASE64.encode(session.server_ca.as_ref().unwrap().as_bytes()),
+            }),
         ] {
             let status = run(&paths, cluster).unwrap();
             assert_eq!(status["clientCertificateData"], certificate.as_str());
@@ -275,7 +279,11 @@ mod tests {
         };
         let certificate_for = |server: &str, issuer: &str, ca: Option<&str>| {
             let ca = ca.map(|ca| BASE64.encode(ca.as_bytes()));
-            let cluster = json!({"server": server, "config": {"issuer": issuer}, "certificate-authority-data": ca});
+            let cluster = json!({
+                "server": server,
+                "config": {"issuer": issuer},
+                "certificate-authority-data": ca,
+            });
             let status = run(&paths, cluster).ok()?;
             status["clientCertificateData"].as_str().map(str::to_owned)
         };

@@ -107,7 +107,11 @@ fn fails_unless_the_group_is_bound_to_a_role() {
     admin(&format!(
         "create clusterrolebinding typo --clusterrole=cluster-amdin {GROUP_FLAG}"
     ));
-    cluster.apply(&json!({"apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRole", "metadata": {"name": "empty"}}));
+    cluster.apply(&json!({
+        "apiVersion": "rbac.authorization.k8s.io/v1",
+        "kind": "ClusterRole",
+        "metadata": {"name": "empty"},
+    }));
     admin(&format!(
         "create clusterrolebinding empty --clusterrole=empty {GROUP_FLAG}"
     ));

@@ -20,7 +20,11 @@ const PAST_EXPIRY_SECONDS: i64 = 660;
 
 /// The `KUBERNETES_EXEC_INFO` that Terraform sets. Terraform uses client-go, but passes no cluster
 /// information.
-const TERRAFORM_EXEC_INFO: &str = "{\"kind\":\"ExecCredential\",\"apiVersion\":\"client.authentication.k8s.io/v1\",\"spec\":{\"interactive\":false}}\n";
+const TERRAFORM_EXEC_INFO: &str = concat!(
+    r#"{"kind":"ExecCredential","apiVersion":"client.authentication.k8s.io/v1","#,
+    r#""spec":{"interactive":false}}"#,
+    "\n"
+);
 
 /// Starts a gateway with a fake clock and this `bearerTokens` setting.
 fn start_gateway(name: &'static str, bearer_tokens: &str) -> World {

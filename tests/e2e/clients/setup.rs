@@ -106,8 +106,13 @@ fn migration_from_kubelogin_keeps_old_context() {
     fs::write(alice.dir.join("api.crt"), &world.cluster.ca)
         .expect("the test directory is writable");
     let original = json!({
-        "apiVersion": "v1", "kind": "Config", "current-context": "old",
-        "clusters": [{"name": "old", "cluster": {"server": world.cluster.url, "certificate-authority": "api.crt"}}],
+        "apiVersion": "v1",
+        "kind": "Config",
+        "current-context": "old",
+        "clusters": [{
+            "name": "old",
+            "cluster": {"server": world.cluster.url, "certificate-authority": "api.crt"},
+        }],
         "contexts": [{"name": "old", "context": {"cluster": "old", "user": "oidc"}}],
         "users": [{"name": "oidc", "user": {"token": "kept"}}],
     });

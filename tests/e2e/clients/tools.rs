@@ -136,7 +136,10 @@ fn reaches_issuer_by_the_same_route_as_kubectl() {
         ),
         expected
     );
-    let tunnel = json!({"server": format!("https://127.0.0.1:{}", forwarder.port), "tls-server-name": PROXY_ONLY_HOST});
+    let tunnel = json!({
+        "server": format!("https://127.0.0.1:{}", forwarder.port),
+        "tls-server-name": PROXY_ONLY_HOST,
+    });
     let connections_before = forwarder.connections();
     assert_eq!(
         proxy_targets(

@@ -21,7 +21,8 @@ fn helm(kubeconfig: &Path, command: &str, args: &str) -> String {
     let output = Command::new(node_program("helm"))
         .args([command, "gatepass", "deploy/chart", "--namespace=chart"])
         .arg(
-            "--set=url=https://gatepass.example.com,idp.issuer=https://idp.example.com,idp.clientId=gatepass",
+            "--set=url=https://gatepass.example.com,\
+             idp.issuer=https://idp.example.com,idp.clientId=gatepass",
         )
         .args(args.split_whitespace())
         .env("KUBECONFIG", kubeconfig)
@@ -261,7 +262,10 @@ fn network_policy_reaches_nodes_under_cilium() {
         "--api-versions=cilium.io/v2/CiliumNetworkPolicy",
     );
     let policy = render("CiliumNetworkPolicy", &format!("{aws} {cilium}"));
-    let agent_rule = json!({"toEntities": ["host"], "toPorts": [{"ports": [{"port": "80", "protocol": "TCP"}]}]});
+    let agent_rule = json!({
+        "toEntities": ["host"],
+        "toPorts": [{"ports": [{"port": "80", "protocol": "TCP"}]}],
+    });
     assert_eq!(policy["spec"]["egress"], json!([agent_rule]));
     for args in [
         aws,
@@ -320,7 +324,8 @@ fn sidecar_probes_the_configured_key() {
         combined_output(&output)
     );
 
-    let agent = "--set=signer.agent.image=i,signer.agent.module=m,signer.agent.pinSecret=p,signer.agent.key=SHA256:k";
+    let agent = "--set=signer.agent.image=i,signer.agent.module=m,\
+                 signer.agent.pinSecret=p,signer.agent.key=SHA256:k";
     let deployment = render("Deployment", agent);
     let variables = deployment["spec"]["template"]["spec"]["initContainers"][0]["env"].as_array();
     let expected = json!({"name": "SIGNING_KEY", "value": "SHA256:k"});

@@ -62,8 +62,13 @@ fn extra_providers_follow_the_first() {
 
     let dir = DIRS.dir("providers");
     let claims = json!({
-        "iss": "https://token.actions.githubusercontent.com", "aud": "https://gatepass.example.com", "sub": "job",
-        "repository": "example/shop", "repository_owner": "example", "ref": "refs/heads/main", "event_name": "push",
+        "iss": "https://token.actions.githubusercontent.com",
+        "aud": "https://gatepass.example.com",
+        "sub": "job",
+        "repository": "example/shop",
+        "repository_owner": "example",
+        "ref": "refs/heads/main",
+        "event_name": "push",
     });
     for (name, contents) in [("issuer.yaml", config), ("claims.json", claims)] {
         fs::write(dir.join(name), contents.to_string()).expect("the test directory is writable");
@@ -84,7 +89,10 @@ fn extra_providers_follow_the_first() {
 fn extra_provider_gets_its_port_and_permissions() {
     let provider = json!({
         "issuer": {"url": "https://ci.example.com:9443", "audiences": ["gatepass"]},
-        "claimMappings": {"username": {"claim": "sub", "prefix": "ci:"}, "extra": [{"key": "example.com/job", "valueExpression": "claims.job"}]},
+        "claimMappings": {
+            "username": {"claim": "sub", "prefix": "ci:"},
+            "extra": [{"key": "example.com/job", "valueExpression": "claims.job"}],
+        },
     });
     let rendered = Rendered::new(&json!({"extraIdentityProviders": [provider]}));
     assert!(
@@ -174,7 +182,10 @@ fn discarded_values_cause_a_warning() {
             "config.sudo overrides",
         ),
         (
-            json!({"gateway": {"bearerTokens": "always"}, "config": {"gateway": {"bearerTokens": "off"}}}),
+            json!({
+                "gateway": {"bearerTokens": "always"},
+                "config": {"gateway": {"bearerTokens": "off"}},
+            }),
             "config.gateway overrides",
         ),
     ] {
@@ -191,9 +202,18 @@ fn discarded_values_cause_a_warning() {
 fn effective_values_cause_no_warning() {
     for values in [
         json!({}),
-        json!({"apiServer": "https://api", "idp": {"usernameExpression": "claims.sub", "groupsExpression": "claims.roles"}}),
-        json!({"gateway": {"bearerTokens": "always"}, "config": {"gateway": {"maxConnections": 5}, "cluster": {"name": "prod"}}}),
-        json!({"tls": {"secret": "tls"}, "config": {"listen": {"tls": {"authority": "/run/tls/ca.crt"}}}}),
+        json!({
+            "apiServer": "https://api",
+            "idp": {"usernameExpression": "claims.sub", "groupsExpression": "claims.roles"},
+        }),
+        json!({
+            "gateway": {"bearerTokens": "always"},
+            "config": {"gateway": {"maxConnections": 5}, "cluster": {"name": "prod"}},
+        }),
+        json!({
+            "tls": {"secret": "tls"},
+            "config": {"listen": {"tls": {"authority": "/run/tls/ca.crt"}}},
+        }),
         json!({"extraIdentityProviders": ci_providers(), "networkPolicy": {"egress": [{}]}}),
     ] {
         assert_eq!(warnings(&values), [""; 0], "{values}");
@@ -218,10 +238,17 @@ fn earlier_chart_renders_the_same_objects() {
         json!({"apiServer": "https://api.example.com", "gateway": {"bearerTokens": "always"}}),
         json!({"config": {"authentication": {"jwt": providers}}}),
         // The issuer accepts these types, although its schema does not.
-        json!({"config": {"cluster": {"name": 7}, "listen": {"tls": {"minVersion": 1.2}}, "web": null}}),
+        json!({"config": {
+            "cluster": {"name": 7},
+            "listen": {"tls": {"minVersion": 1.2}},
+            "web": null,
+        }}),
         json!({
-            "tls": {"secret": "tls"}, "web": {"enabled": true}, "sudo": [{"role": "admin", "clusterRole": "admin", "for": ["dev"]}],
-            "ingress": {"enabled": true, "className": "traefik", "passthrough": true}, "signer": {"aws": {"key": "arn"}},
+            "tls": {"secret": "tls"},
+            "web": {"enabled": true},
+            "sudo": [{"role": "admin", "clusterRole": "admin", "for": ["dev"]}],
+            "ingress": {"enabled": true, "className": "traefik", "passthrough": true},
+            "signer": {"aws": {"key": "arn"}},
         }),
     ] {
         let [before, after] = [dir.as_path(), root()].map(|checkout| {

@@ -43,8 +43,13 @@ fn values() -> Value {
 /// single spaces.
 fn whois(dir: &Path, values: &Value, more_claims: &Value) -> Result<String, String> {
     let mut claims = json!({
-        "ver": "2.0", "iss": format!("https://login.microsoftonline.com/{TENANT}/v2.0"), "aud": "APPLICATION-ID", "tid": TENANT,
-        "sub": "AAAAAAAAAAAAAAAAAAAAAIkzqFVrSaSaFHy782bbtaQ", "oid": OBJECT_ID, "preferred_username": "alice@example.com",
+        "ver": "2.0",
+        "iss": format!("https://login.microsoftonline.com/{TENANT}/v2.0"),
+        "aud": "APPLICATION-ID",
+        "tid": TENANT,
+        "sub": "AAAAAAAAAAAAAAAAAAAAAIkzqFVrSaSaFHy782bbtaQ",
+        "oid": OBJECT_ID,
+        "preferred_username": "alice@example.com",
     });
     for (name, value) in more_claims.as_object().expect("a map") {
         claims[name] = value.clone();

@@ -166,13 +166,20 @@ fn second_release_installs_with_kubectl_apply() {
     let tls_ca = TestCa::new("Example Corporation");
     let certificate = tls_ca.server();
     let secret = json!({
-        "apiVersion": "v1", "kind": "Secret", "metadata": {"name": "company-tls", "namespace": "second"},
-        "stringData": {"tls.crt": certificate.certificate, "tls.key": certificate.key, "ca.crt": tls_ca.pem()},
+        "apiVersion": "v1",
+        "kind": "Secret",
+        "metadata": {"name": "company-tls", "namespace": "second"},
+        "stringData": {
+            "tls.crt": certificate.certificate,
+            "tls.key": certificate.key,
+            "ca.crt": tls_ca.pem(),
+        },
     });
     second.node.apply(&secret);
 
     // Use the settings for Kubernetes before 1.36, and an existing TLS certificate.
-    let values = "constrainedImpersonation=false,service.sessionAffinity=None,tls.secret=company-tls,config.listen.tls.authority=/run/tls/ca.crt";
+    let values = "constrainedImpersonation=false,service.sessionAffinity=None,\
+                  tls.secret=company-tls,config.listen.tls.authority=/run/tls/ca.crt";
     second.helm(
         "template",
         &format!("--include-crds --set {values} >{file}"),
@@ -223,7 +230,8 @@ fn rejects_invalid_values() {
             "paste the certificate itself",
         ),
         (
-            "url=https://h,idp.issuer=https://i,idp.clientId=c,sudo[0].role=a,sudo[0].for={b},sudo[0].longest=90m",
+            "url=https://h,idp.issuer=https://i,idp.clientId=c,\
+             sudo[0].role=a,sudo[0].for={b},sudo[0].longest=90m",
             "`longest` of the role a is",
         ),
         (
@@ -464,8 +472,14 @@ impl<'a> Probe<'a> {
     /// Simulates a compromised issuer: a pod from the issuer's template that has a shell.
     fn attacker(release: &'a Release<'a>, pod: &Value) -> Self {
         let mut attacker = json!({
-            "apiVersion": "v1", "kind": "Pod", "spec": pod["spec"],
-            "metadata": {"name": "attacker", "namespace": "pods", "labels": pod["metadata"]["labels"]},
+            "apiVersion": "v1",
+            "kind": "Pod",
+            "spec": pod["spec"],
+            "metadata": {
+                "name": "attacker",
+                "namespace": "pods",
+                "labels": pod["metadata"]["labels"],
+            },
         });
         attacker["spec"]["topologySpreadConstraints"].take();
         let container = &mut attacker["spec"]["containers"][0];
@@ -619,9 +633,18 @@ fn openshift_policies() -> [Value; 4] {
     let policy = |kind: &str, spec: Value| {
         let api_version = "admissionregistration.k8s.io/v1";
         let metadata = json!({"name": "openshift"});
-        let binding = json!({"policyName": "openshift", "matchResources": {"namespaceSelector": {"matchLabels": {
-            "kubernetes.io/metadata.name": "openshift"}}}});
-        let mut binding = json!({"apiVersion": api_version, "kind": format!("{kind}Binding"), "metadata": metadata, "spec": binding});
+        let binding = json!({
+            "policyName": "openshift",
+            "matchResources": {"namespaceSelector": {"matchLabels": {
+                "kubernetes.io/metadata.name": "openshift",
+            }}},
+        });
+        let mut binding = json!({
+            "apiVersion": api_version,
+            "kind": format!("{kind}Binding"),
+            "metadata": metadata,
+            "spec": binding,
+        });
         if kind.starts_with("Validating") {
             binding["spec"]["validationActions"] = json!(["Deny"]);
         }
@@ -630,22 +653,38 @@ fn openshift_policies() -> [Value; 4] {
             binding,
         ]
     };
-    let pod_creation = json!({"resourceRules": [{"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["pods"]}]});
+    let pod_creation = json!({"resourceRules": [{
+        "apiGroups": [""],
+        "apiVersions": ["v1"],
+        "operations": ["CREATE"],
+        "resources": ["pods"],
+    }]});
     let assign_ids = "Object{spec: Object.spec{securityContext: \
         Object.spec.securityContext{runAsUser: 1000650000, fsGroup: 1000650000}}}";
     let mutating = policy(
         "MutatingAdmissionPolicy",
         json!({
-            "matchConstraints": pod_creation, "reinvocationPolicy": "Never", "failurePolicy": "Fail",
-            "matchConditions": [{"name": "none", "expression": "!has(object.spec.securityContext.runAsUser)"}],
-            "mutations": [{"patchType": "ApplyConfiguration", "applyConfiguration": {"expression": assign_ids}}],
+            "matchConstraints": pod_creation,
+            "reinvocationPolicy": "Never",
+            "failurePolicy": "Fail",
+            "matchConditions": [{
+                "name": "none",
+                "expression": "!has(object.spec.securityContext.runAsUser)",
+            }],
+            "mutations": [{
+                "patchType": "ApplyConfiguration",
+                "applyConfiguration": {"expression": assign_ids},
+            }],
         }),
     );
     let validating = policy(
         "ValidatingAdmissionPolicy",
         json!({
             "matchConstraints": pod_creation,
-            "validations": [{"expression": "object.spec.securityContext.runAsUser == 1000650000", "message": "outside the allowed range"}],
+            "validations": [{
+                "expression": "object.spec.securityContext.runAsUser == 1000650000",
+                "message": "outside the allowed range",
+            }],
         }),
     );
     let ([mutating, mutating_binding], [validating, validating_binding]) = (mutating, validating);
@@ -675,7 +714,10 @@ fn pods_use_ids_assigned_by_openshift() {
         ));
     };
 
-    let run_pod = r#"run wrong --image=none --dry-run=server --overrides='{"spec": {"securityContext": {"runAsUser": 1}}}'"#;
+    let run_pod = concat!(
+        "run wrong --image=none --dry-run=server ",
+        r#"--overrides='{"spec": {"securityContext": {"runAsUser": 1}}}'"#
+    );
     until("the policies take effect", || {
         let output = release.try_shell(&format!("kubectl --namespace openshift {run_pod}"));
         combined_output(&output).contains("outside the allowed range")
@@ -702,6 +744,10 @@ fn break_glass_manifest_binds_cluster_admin() {
     let output = cluster.admin_ok(&["get", "-k", &directory, "-o", "json"]);
     let binding: Value = serde_json::from_str(&output).expect("kubectl prints JSON");
     assert_eq!(binding["roleRef"]["name"], "cluster-admin");
-    let group = json!({"apiGroup": "rbac.authorization.k8s.io", "kind": "Group", "name": "gatepass:break-glass"});
+    let group = json!({
+        "apiGroup": "rbac.authorization.k8s.io",
+        "kind": "Group",
+        "name": "gatepass:break-glass",
+    });
     assert_eq!(binding["subjects"], json!([group]));
 }

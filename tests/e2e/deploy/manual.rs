@@ -20,7 +20,11 @@ const PRELUDE: &str = r#"
   helm() {
     local argument arguments=()
     for argument; do
-      case $argument in --wait | --atomic) ;; oci://*) arguments+=("$argument" --plain-http) ;; *) arguments+=("$argument") ;; esac
+      case $argument in
+        --wait | --atomic) ;;
+        oci://*) arguments+=("$argument" --plain-http) ;;
+        *) arguments+=("$argument") ;;
+      esac
     done
     "$HELM" "${arguments[@]}"
   }
@@ -80,10 +84,10 @@ fn published_chart_installs_and_upgrades() {
                 &commands.replace("VERSION", env!("CARGO_PKG_VERSION")),
             )
         };
-        let outputs = run(
-            r#"mkdir -p built/linux-amd64 && echo placeholder | tee built/linux-amd64/{gatepass-issuer,THIRD-PARTY-NOTICES.txt}
-            REPOSITORY=https://example.com/gatepass "$ROOT/tests/scripts/unprivileged" deploy/release/publish built ghcr.io/OWNER"#,
-        );
+        let outputs = run(r#"mkdir -p built/linux-amd64 &&
+              echo placeholder | tee built/linux-amd64/{gatepass-issuer,THIRD-PARTY-NOTICES.txt}
+            REPOSITORY=https://example.com/gatepass "$ROOT/tests/scripts/unprivileged" \
+              deploy/release/publish built ghcr.io/OWNER"#);
         let digest = outputs
             .lines()
             .find_map(|line| line.strip_prefix("image-digest="));

@@ -12,7 +12,8 @@ static DIRS: TestDirs = TestDirs::new("packages");
 
 const SCRIPT: &str = r#"
   host_platform=linux-$(dpkg --print-architecture)
-  # The plugin for this machine is the real one, without its debug information. The other files are placeholders.
+  # The plugin for this machine is the real one, without its debug information. The other files are
+  # placeholders.
   mkdir -p bin site/releases/download built/{linux-{amd64,arm64},darwin-{amd64,arm64},windows-amd64}
   for platform in $(ls built); do
     echo "for $platform" >built/$platform/kubectl-gatepass
@@ -26,17 +27,21 @@ const SCRIPT: &str = r#"
   mv release "$release"
 
   # Check the issuer's archive and SBOM, and that every file has a checksum.
-  tar -xzOf "$release/gatepass-issuer-linux-amd64.tar.gz" gatepass-issuer | cmp - built/linux-amd64/gatepass-issuer
-  tar -xzOf "$release/gatepass-issuer-linux-amd64.tar.gz" THIRD-PARTY-NOTICES.txt | grep 'notices for linux-amd64'
+  tar -xzOf "$release/gatepass-issuer-linux-amd64.tar.gz" gatepass-issuer |
+    cmp - built/linux-amd64/gatepass-issuer
+  tar -xzOf "$release/gatepass-issuer-linux-amd64.tar.gz" THIRD-PARTY-NOTICES.txt |
+    grep 'notices for linux-amd64'
   cmp "$release/gatepass-issuer.cdx.json" built/linux-amd64/gatepass-issuer.cdx.json
   (cd "$release" && sha256sum --check --strict checksums.txt)
   [ $(wc -l <"$release/checksums.txt") = $(ls --ignore=checksums.txt "$release" | wc -l) ]
 
-  # Install with krew for every platform. Set TMPDIR, because with KREW_OS=windows, krew cannot move files between file systems.
+  # Install with krew for every platform. Set TMPDIR, because with KREW_OS=windows, krew cannot move
+  # files between file systems.
   ln -s "$KREW" bin/kubectl-krew
   for platform in $(ls built); do
     TMPDIR=$PWD KREW_ROOT=$PWD/krew/$platform KREW_OS=${platform%-*} KREW_ARCH=${platform#*-} \
-      kubectl krew install --no-update-index --manifest-url="$REPOSITORY/releases/download/v$VERSION/gatepass.yaml"
+      kubectl krew install --no-update-index \
+        --manifest-url="$REPOSITORY/releases/download/v$VERSION/gatepass.yaml"
     cmp krew/$platform/bin/* built/$platform/kubectl-gatepass*
     cmp {krew/$platform/store/gatepass/v$VERSION,built/$platform}/THIRD-PARTY-NOTICES.txt
   done
@@ -45,18 +50,22 @@ const SCRIPT: &str = r#"
   # Install with dpkg into a separate root directory.
   mkdir -p debian/var/lib/dpkg/{info,updates}
   touch debian/var/lib/dpkg/status
-  dpkg --root=debian --force-not-root --path-include='/usr/share/doc/*' --install "$release/kubectl-gatepass-$host_platform.deb"
+  dpkg --root=debian --force-not-root --path-include='/usr/share/doc/*' \
+    --install "$release/kubectl-gatepass-$host_platform.deb"
   cmp {debian/usr/share/doc/kubectl-gatepass,built/$host_platform}/THIRD-PARTY-NOTICES.txt
   [ "$(debian/usr/bin/kubectl-gatepass version)" = "kubectl-gatepass $VERSION" ]
 
-  # Check shell completion with the Debian package, the archive, and the symlink that the documentation describes for krew.
+  # Check shell completion with the Debian package, the archive, and the symlink that the
+  # documentation describes for krew.
   completions() { PATH=$PWD/$bin_dir:$PATH kubectl __complete gatepass "$@" | cut -f 1 | xargs; }
   export KUBECONFIG=$PWD/kubeconfig
   for context in prod me@stage 'p$(id)'; do kubectl config set-context "$context"; done
   mkdir unpacked
   tar -C unpacked -xzf "$release/kubectl-gatepass-$host_platform.tar.gz"
   ln -s kubectl-gatepass krew/$host_platform/bin/kubectl_complete-gatepass
-  for bin_dir in debian/usr/bin unpacked krew/$host_platform/bin; do [ "$(completions log)" = 'login logout :0' ]; done
+  for bin_dir in debian/usr/bin unpacked krew/$host_platform/bin; do
+    [ "$(completions log)" = 'login logout :0' ]
+  done
   [ "$(completions break-glass cl)" = 'close :0' ]
   [ "$(completions sudo --re)" = '--reason :0' ]
   [ "$(completions status -o '')" = 'text json yaml :0' ]
@@ -65,9 +74,11 @@ const SCRIPT: &str = r#"
   [ "$(completions login --issuer-ca /)" = :0 ]
   [ "$(completions login '')" = :0 ]
   [ "$(completions ssh --profile -x --conf)" = '--confirm :0' ]
-  python3 -m zipfile -l "$release/kubectl-gatepass-windows-amd64.zip" | grep '^kubectl_complete-gatepass.exe '
+  python3 -m zipfile -l "$release/kubectl-gatepass-windows-amd64.zip" |
+    grep '^kubectl_complete-gatepass.exe '
 
-  # Load the formula with a stub of Homebrew's Formula class, which prints each archive's checksum and name.
+  # Load the formula with a stub of Homebrew's Formula class, which prints each archive's checksum
+  # and name.
   cat >homebrew.rb <<'END'
     class Formula
       def self.method_missing(name, value = nil)

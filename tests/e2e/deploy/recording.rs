@@ -125,7 +125,10 @@ fn network_policy_allows_only_the_storage_in_use() {
     ];
     for (recording, expected) in [
         (
-            json!({"storage": "s3://shells?endpoint=http://minio:9000&region=a", "credentialsSecret": "key"}),
+            json!({
+                "storage": "s3://shells?endpoint=http://minio:9000&region=a",
+                "credentialsSecret": "key",
+            }),
             [true, false, false, false],
         ),
         (

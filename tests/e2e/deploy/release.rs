@@ -118,7 +118,9 @@ fn upgrade_and_rollback_have_no_downtime() {
 /// Starts the registry program `server` on a loopback port, with its files in `dir`.
 pub(super) fn start_registry(mut server: Command, dir: &Path, port: u16) -> ManagedProcess {
     let config = json!({
-        "version": "0.1", "http": {"addr": format!("127.0.0.1:{port}")}, "storage": {"filesystem": {"rootdirectory": dir.join("registry")}},
+        "version": "0.1",
+        "http": {"addr": format!("127.0.0.1:{port}")},
+        "storage": {"filesystem": {"rootdirectory": dir.join("registry")}},
     });
     fs::write(dir.join("registry.yaml"), config.to_string())
         .expect("the test directory is writable");
@@ -135,14 +137,17 @@ pub(super) fn start_registry(mut server: Command, dir: &Path, port: u16) -> Mana
 /// image index out of the registry.
 const PUBLISH_SCRIPT: &str = r#"
   mkdir -p built/linux-{amd64,arm64}
-  echo placeholder | tee built/linux-{amd64,arm64}/{gatepass-issuer,THIRD-PARTY-NOTICES.txt} >/dev/null
+  echo placeholder |
+    tee built/linux-{amd64,arm64}/{gatepass-issuer,THIRD-PARTY-NOTICES.txt} >/dev/null
   strip -o built/linux-$(dpkg --print-architecture)/gatepass-issuer "$ISSUER"
   # Imitate GitHub Actions artifacts, which lose their executable bit.
   chmod 644 built/*/gatepass-issuer
   "$ROOT/tests/scripts/unprivileged" deploy/release/publish built localhost:5000/Example >outputs
   digest=$(sed -n 's/^image-digest=sha256://p' outputs)
   cp registry/docker/registry/v2/blobs/sha256/*/$digest/data index.json
-  for blob in registry/docker/registry/v2/blobs/sha256/*/*/data; do tar -tzf $blob 2>/dev/null || :; done >image-files
+  for blob in registry/docker/registry/v2/blobs/sha256/*/*/data; do
+    tar -tzf $blob 2>/dev/null || :
+  done >image-files
   [ $(grep -c licenses/THIRD-PARTY-NOTICES.txt image-files) = 2 ]
 "#;
 

@@ -62,10 +62,17 @@ struct Clients {
 
 impl Clients {
     fn certificate_client(&self) -> Http {
-        let config = json!({"issuer": self.url, "certificateAuthorityData": BASE64.encode(self.serving_ca.as_bytes())});
+        let config = json!({
+            "issuer": self.url,
+            "certificateAuthorityData": BASE64.encode(self.serving_ca.as_bytes()),
+        });
         let info = json!({
-            "apiVersion": "client.authentication.k8s.io/v1", "kind": "ExecCredential",
-            "spec": {"interactive": false, "cluster": {"server": "https://localhost", "config": config}},
+            "apiVersion": "client.authentication.k8s.io/v1",
+            "kind": "ExecCredential",
+            "spec": {
+                "interactive": false,
+                "cluster": {"server": "https://localhost", "config": config},
+            },
         });
         let mut plugin = self.machine.command("kubectl-gatepass");
         plugin
@@ -136,7 +143,12 @@ fn assert_handshake_names_both_cas(release: &Release<'_>, url: &str) {
 }
 
 fn apply_keys_as_secret_operator(release: &Release<'_>) {
-    let keys = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "gatepass-keys"}, "data": release.keys()});
+    let keys = json!({
+        "apiVersion": "v1",
+        "kind": "Secret",
+        "metadata": {"name": "gatepass-keys"},
+        "data": release.keys(),
+    });
     release.shell(&format!(
         "echo '{keys}' | kubectl --namespace rotation apply --server-side \
         --field-manager=secret-operator -f -"
@@ -146,7 +158,8 @@ fn apply_keys_as_secret_operator(release: &Release<'_>) {
 #[test]
 #[ignore = "extended: needs a node and Helm"]
 fn rotation_survives_a_killed_replica_and_emergency_ends_credentials() {
-    let values = "config.certificate.ttl=1m,sudo[0].role=debug,sudo[0].for={rotators},sudo[0].clusterRole=view";
+    let values = "config.certificate.ttl=1m,\
+                  sudo[0].role=debug,sudo[0].for={rotators},sudo[0].clusterRole=view";
     let (release, _) = install("rotation", 30_480, &format!("--wait --set '{values}'"));
     let pods = release.get("pods")["items"].take();
     let [survivor, victim] =
@@ -305,7 +318,8 @@ fn dropped_keys_never_return() {
     // The old chart's CRDs would affect the other tests on the shared node.
     release.shell("kubectl apply --server-side --force-conflicts -f deploy/chart/crds");
     release.shell(&format!(
-        "helm install gatepass '{}' --namespace dropped --skip-crds {} {values},image=gatepass-issuer:f24d16de",
+        "helm install gatepass '{}' --namespace dropped --skip-crds {} \
+         {values},image=gatepass-issuer:f24d16de",
         extract_chart("f24d16de", &dir).display(),
         release.values()
     ));
@@ -400,7 +414,10 @@ fn dropped_keys_never_return() {
     });
 
     // A sync deletes the entries that `kubectl apply` wrote.
-    release.kubectl(r#"patch secret gatepass-keys --type=merge --patch '{"data": {"ca.key": null, "serving-ca.crt": null}}'"#);
+    release.kubectl(concat!(
+        "patch secret gatepass-keys --type=merge ",
+        r#"--patch '{"data": {"ca.key": null, "serving-ca.crt": null}}'"#
+    ));
     reject_stolen_until("the entries are restored", &|| release.keys() == keys);
 
     release.shell("helm rollback gatepass 1 --namespace dropped --wait");

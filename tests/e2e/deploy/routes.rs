@@ -77,7 +77,15 @@ fn rejects_incomplete_terminating_proxy() {
 #[ignore = "extended: needs Helm"]
 fn rejects_routes_unfit_for_break_glass() {
     let (route, kit) = (gateway_route(), json!([{"kit": "BEGIN GATEPASS KIT"}]));
-    let break_glass_service = |annotations: &Value| json!({"breakGlassService": {"enabled": true, "loadBalancerSourceRanges": ["192.0.2.0/24"], "annotations": annotations}});
+    let break_glass_service = |annotations: &Value| {
+        json!({
+            "breakGlassService": {
+                "enabled": true,
+                "loadBalancerSourceRanges": ["192.0.2.0/24"],
+                "annotations": annotations,
+            },
+        })
+    };
 
     for (values, expected) in [
         (
@@ -275,19 +283,36 @@ fn ingress_annotations_match_controller() {
         (
             "nginx",
             "nginx.ingress.kubernetes.io",
-            json!({"backend-protocol": "HTTPS", "proxy-ssl-secret": "chart/gatepass-backend-ca", "proxy-ssl-verify": "on",
-                   "proxy-ssl-name": "gatepass.example.com", "proxy-ssl-protocols": "TLSv1.3", "proxy-read-timeout": "86400",
-                   "proxy-body-size": "0", "proxy-buffering": "off", "ssl-passthrough": null}),
+            json!({
+                "backend-protocol": "HTTPS",
+                "proxy-ssl-secret": "chart/gatepass-backend-ca",
+                "proxy-ssl-verify": "on",
+                "proxy-ssl-name": "gatepass.example.com",
+                "proxy-ssl-protocols": "TLSv1.3",
+                "proxy-read-timeout": "86400",
+                "proxy-body-size": "0",
+                "proxy-buffering": "off",
+                "ssl-passthrough": null,
+            }),
         ),
         (
             "haproxy",
             "haproxy.org",
-            json!({"server-ssl": "true", "server-ca": "chart/gatepass-backend-ca", "timeout-server": "24h", "ssl-passthrough": null}),
+            json!({
+                "server-ssl": "true",
+                "server-ca": "chart/gatepass-backend-ca",
+                "timeout-server": "24h",
+                "ssl-passthrough": null,
+            }),
         ),
         (
             "alb",
             "alb.ingress.kubernetes.io",
-            json!({"backend-protocol": "HTTPS", "target-type": "ip", "load-balancer-attributes": "idle_timeout.timeout_seconds=4000"}),
+            json!({
+                "backend-protocol": "HTTPS",
+                "target-type": "ip",
+                "load-balancer-attributes": "idle_timeout.timeout_seconds=4000",
+            }),
         ),
     ] {
         let actual = annotations(&with_terminating_proxy(
@@ -298,10 +323,17 @@ fn ingress_annotations_match_controller() {
         }
     }
 
-    let mut values = json!({"ingress": ingress("haproxy", true), "proxyProtocol": {"trustedProxies": [POD_NETWORK]}});
+    let mut values = json!({
+        "ingress": ingress("haproxy", true),
+        "proxyProtocol": {"trustedProxies": [POD_NETWORK]},
+    });
     values["ingress"]["annotations"] =
         json!({"haproxy.org/timeout-server": null, "team": "platform"});
-    let expected = json!({"haproxy.org/ssl-passthrough": "true", "haproxy.org/send-proxy-protocol": "proxy-v2", "team": "platform"});
+    let expected = json!({
+        "haproxy.org/ssl-passthrough": "true",
+        "haproxy.org/send-proxy-protocol": "proxy-v2",
+        "team": "platform",
+    });
     assert_eq!(annotations(&values), expected);
 
     let alb = Rendered::new(&with_terminating_proxy(
@@ -353,8 +385,11 @@ fn break_glass_service_changes_nothing_else() {
     assert_eq!(service["metadata"]["name"], "gatepass-break-glass");
     assert_eq!(service["metadata"]["annotations"], settings["annotations"]);
     let expected = json!({
-        "type": "LoadBalancer", "externalTrafficPolicy": "Local", "selector": alb_alone.get("Service")["spec"]["selector"],
-        "loadBalancerClass": settings["loadBalancerClass"], "loadBalancerSourceRanges": settings["loadBalancerSourceRanges"],
+        "type": "LoadBalancer",
+        "externalTrafficPolicy": "Local",
+        "selector": alb_alone.get("Service")["spec"]["selector"],
+        "loadBalancerClass": settings["loadBalancerClass"],
+        "loadBalancerSourceRanges": settings["loadBalancerSourceRanges"],
         "ports": [{"name": "https", "port": 443, "targetPort": "https"}],
     });
     assert_eq!(service["spec"], expected);
@@ -364,10 +399,17 @@ fn break_glass_service_changes_nothing_else() {
 #[ignore = "extended: needs Helm"]
 fn narrowed_policy_admits_break_glass_clients() {
     let rendered = Rendered::new(&json!({
-        "httpRoute": gateway_route(), "gateway": {"bearerTokens": "always"}, "breakGlass": [{"kit": "BEGIN GATEPASS KIT"}],
+        "httpRoute": gateway_route(),
+        "gateway": {"bearerTokens": "always"},
+        "breakGlass": [{"kit": "BEGIN GATEPASS KIT"}],
         "terminatingProxy": {"trustedProxies": [POD_NETWORK, "10.0.0.1", "fd00::1"]},
-        "networkPolicy": {"ingress": [{"from": [{"podSelector": {"matchLabels": {"app": "proxy"}}}]}]},
-        "breakGlassService": {"enabled": true, "loadBalancerSourceRanges": ["192.0.2.0/24", "0.0.0.0/0", "::/0"]},
+        "networkPolicy": {"ingress": [{"from": [{"podSelector": {
+            "matchLabels": {"app": "proxy"},
+        }}]}]},
+        "breakGlassService": {
+            "enabled": true,
+            "loadBalancerSourceRanges": ["192.0.2.0/24", "0.0.0.0/0", "::/0"],
+        },
     }));
     let expected = json!([
         {"ipBlock": {"cidr": "192.0.2.0/24"}},
@@ -488,7 +530,9 @@ fn start_traefik(release: &Release<'_>, dir: &Path, providers: &[&str]) -> Manag
 fn expose(release: &Release<'_>, dir: &Path, values: &Value, mut listener: Value) {
     (listener["name"], listener["port"]) = ("secure".into(), TRAEFIK_PORT.into());
     release.node.apply(&json!({
-        "apiVersion": "gateway.networking.k8s.io/v1", "kind": "Gateway", "metadata": {"name": "public", "namespace": "routes"},
+        "apiVersion": "gateway.networking.k8s.io/v1",
+        "kind": "Gateway",
+        "metadata": {"name": "public", "namespace": "routes"},
         "spec": {"gatewayClassName": "traefik", "listeners": [listener]},
     }));
     let file = dir.join("values.yaml");
@@ -497,7 +541,8 @@ fn expose(release: &Release<'_>, dir: &Path, values: &Value, mut listener: Value
     release.shell(&format!(
         "helm upgrade --install gatepass deploy/chart --namespace routes --wait --values {file} \
          --set \
-         image={ISSUER_IMAGE},replicas=1,idp.issuer={idp},idp.clientId=gatepass,idp.parameters.prompt=consent"
+         image={ISSUER_IMAGE},replicas=1,idp.issuer={idp},idp.clientId=gatepass,\
+         idp.parameters.prompt=consent"
     ));
     release.wait_for_pods(1);
 }
@@ -537,12 +582,25 @@ fn traefik_serves_each_kind_of_route() {
     let ca = TestCa::new("Example Corporation");
     let certificate = ca.server();
     for object in [
-        json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "public", "namespace": "routes"}, "type": "kubernetes.io/tls",
-               "stringData": {"tls.crt": certificate.certificate, "tls.key": certificate.key}}),
-        json!({"apiVersion": "networking.k8s.io/v1", "kind": "IngressClass", "metadata": {"name": "traefik"},
-               "spec": {"controller": "traefik.io/ingress-controller"}}),
-        json!({"apiVersion": "gateway.networking.k8s.io/v1", "kind": "GatewayClass", "metadata": {"name": "traefik"},
-               "spec": {"controllerName": "traefik.io/gateway-controller"}}),
+        json!({
+            "apiVersion": "v1",
+            "kind": "Secret",
+            "metadata": {"name": "public", "namespace": "routes"},
+            "type": "kubernetes.io/tls",
+            "stringData": {"tls.crt": certificate.certificate, "tls.key": certificate.key},
+        }),
+        json!({
+            "apiVersion": "networking.k8s.io/v1",
+            "kind": "IngressClass",
+            "metadata": {"name": "traefik"},
+            "spec": {"controller": "traefik.io/ingress-controller"},
+        }),
+        json!({
+            "apiVersion": "gateway.networking.k8s.io/v1",
+            "kind": "GatewayClass",
+            "metadata": {"name": "traefik"},
+            "spec": {"controllerName": "traefik.io/gateway-controller"},
+        }),
     ] {
         release.node.apply(&object);
     }
@@ -563,7 +621,10 @@ fn traefik_serves_each_kind_of_route() {
     };
 
     let mut values = with_terminating_proxy(json!({
-        "url": url, "ingress": ingress("traefik", false), "httpRoute": gateway_route(), "terminatingProxy": {"publicCA": ca.pem()},
+        "url": url,
+        "ingress": ingress("traefik", false),
+        "httpRoute": gateway_route(),
+        "terminatingProxy": {"publicCA": ca.pem()},
     }));
     values["ingress"]["tlsSecret"] = "public".into();
     expose(
@@ -576,7 +637,10 @@ fn traefik_serves_each_kind_of_route() {
     expect_route(&gateway_providers, "via-http-route", &host_address());
 
     let values = json!({
-        "url": url, "ingress": ingress("traefik", true), "tlsRoute": gateway_route(), "proxyProtocol": {"trustedProxies": [POD_NETWORK]},
+        "url": url,
+        "ingress": ingress("traefik", true),
+        "tlsRoute": gateway_route(),
+        "proxyProtocol": {"trustedProxies": [POD_NETWORK]},
     });
     expose(
         &release,

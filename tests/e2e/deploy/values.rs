@@ -92,7 +92,8 @@ pub(super) fn run_helm(
     flags: &[&str],
 ) -> Output {
     let required = json!({
-        "url": "https://gatepass.example.com", "idp": {"issuer": "https://idp.example.com", "clientId": "gatepass"},
+        "url": "https://gatepass.example.com",
+        "idp": {"issuer": "https://idp.example.com", "clientId": "gatepass"},
     });
     let dir = tempfile::tempdir().expect("a temporary directory");
     let mut helm = Command::new(helm);
@@ -123,14 +124,21 @@ fn workload_values_reach_the_pod() {
         "tolerations": [{"key": "CriticalAddonsOnly", "operator": "Exists"}],
         "affinity": {"nodeAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": []}},
         "priorityClassName": "system-cluster-critical",
-        "topologySpreadConstraints": [{"topologyKey": "rack", "maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule"}],
+        "topologySpreadConstraints": [{
+            "topologyKey": "rack",
+            "maxSkew": 1,
+            "whenUnsatisfiable": "DoNotSchedule",
+        }],
         "resources": {"limits": {"cpu": "2"}},
         "extraEnv": [{"name": "AWS_REGION", "value": "eu-west-1"}],
         "extraVolumes": [{"name": "more", "configMap": {"name": "more"}}],
         "extraVolumeMounts": [{"name": "more", "mountPath": "/more"}],
         "podAnnotations": {"port": 8081, "eks.amazonaws.com/skip-containers": "other"},
         "serviceAccount": {"annotations": {"eks.amazonaws.com/role-arn": "arn"}},
-        "service": {"loadBalancerClass": "service.k8s.aws/nlb", "loadBalancerSourceRanges": ["192.0.2.0/24"]},
+        "service": {
+            "loadBalancerClass": "service.k8s.aws/nlb",
+            "loadBalancerSourceRanges": ["192.0.2.0/24"],
+        },
         "idp": {"proxy": "http://proxy.example.com:3128"},
         "web": {"enabled": true, "resources": {"limits": {"cpu": "1"}}},
         "tls": {"secret": "tls"},
@@ -224,14 +232,20 @@ fn names_that_resemble_other_types_stay_strings() {
     }
     let route = json!({"enabled": true, "parentRefs": [{"name": "public"}]});
     let terminating = json!({
-        "tls": {"secret": "no"}, "web": {"enabled": true, "image": "no", "clientSecret": "no"}, "monitoring": true,
+        "tls": {"secret": "no"},
+        "web": {"enabled": true, "image": "no", "clientSecret": "no"},
+        "monitoring": true,
         "signer": {"agent": {"image": "no", "module": "no", "pinSecret": "no"}},
-        "ingress": {"enabled": true, "className": "traefik"}, "httpRoute": route,
-        "gateway": {"bearerTokens": "always"}, "terminatingProxy": {"trustedProxies": ["10.0.0.0/24"]},
+        "ingress": {"enabled": true, "className": "traefik"},
+        "httpRoute": route,
+        "gateway": {"bearerTokens": "always"},
+        "terminatingProxy": {"trustedProxies": ["10.0.0.0/24"]},
     });
     let passthrough = json!({
-        "tls": {"issuerRef": {"name": "no"}}, "ingress": {"enabled": true, "className": "traefik", "passthrough": true},
-        "tlsRoute": route, "openshiftRoute": {"enabled": true},
+        "tls": {"issuerRef": {"name": "no"}},
+        "ingress": {"enabled": true, "className": "traefik", "passthrough": true},
+        "tlsRoute": route,
+        "openshiftRoute": {"enabled": true},
     });
     for values in [terminating, passthrough] {
         let rendered = Rendered::try_named(
@@ -270,8 +284,12 @@ fn events_permission_requires_notifications() {
 #[ignore = "extended: needs Helm"]
 fn objects_carry_namespace_and_labels() {
     let rendered = Rendered::new(&json!({
-        "global": {"commonLabels": {"company": "example"}}, "commonLabels": {"team": "platform"}, "podLabels": {"cost": 1_234_567},
-        "monitoring": true, "monitoringLabels": {"team": "platform"}, "tls": {"issuerRef": {"name": "ca"}},
+        "global": {"commonLabels": {"company": "example"}},
+        "commonLabels": {"team": "platform"},
+        "podLabels": {"cost": 1_234_567},
+        "monitoring": true,
+        "monitoringLabels": {"team": "platform"},
+        "tls": {"issuerRef": {"name": "ca"}},
         "sudo": [{"role": "admin", "clusterRole": "admin", "for": ["dev"]}],
     }));
     let deployment = &rendered.get("Deployment")["spec"];
@@ -382,7 +400,11 @@ fn network_policy_can_be_narrowed_or_disabled() {
 #[test]
 #[ignore = "extended: needs Helm"]
 fn pods_outlast_deregistration_of_aws_ip_targets() {
-    let nlb = |target_type| json!({"annotations": {"service.beta.kubernetes.io/aws-load-balancer-nlb-target-type": target_type}});
+    let nlb = |target_type| {
+        json!({"annotations": {
+            "service.beta.kubernetes.io/aws-load-balancer-nlb-target-type": target_type,
+        }})
+    };
     for (values, seconds) in [
         (json!({"service": nlb("instance")}), 5),
         (json!({"service": nlb("ip")}), 180),

@@ -246,10 +246,16 @@ fn diagnoses_misconfigured_nginx() {
     let account =
         json!({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "no-upgrade"}});
     world.cluster.apply(&account);
-    let spec = json!({"serviceAccountName": "no-upgrade", "containers": [{"name": "main", "image": "busybox:1"}]});
-    world
-        .cluster
-        .apply(&json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "no-upgrade"}, "spec": spec}));
+    let spec = json!({
+        "serviceAccountName": "no-upgrade",
+        "containers": [{"name": "main", "image": "busybox:1"}],
+    });
+    world.cluster.apply(&json!({
+        "apiVersion": "v1",
+        "kind": "Pod",
+        "metadata": {"name": "no-upgrade"},
+        "spec": spec,
+    }));
     let exec = carol.kubectl(&["exec", "no-upgrade", "--", "true"]);
     world.cluster.admin_ok(&["delete", "pod", "no-upgrade"]);
     exec.expect_refused(&["removed the Upgrade header", "kubectl gatepass doctor"]);

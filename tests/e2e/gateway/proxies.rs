@@ -197,7 +197,12 @@ fn assert_revocation_spares_other_user(
 
     let path = format!("{CONFIG_MAPS}/{name}");
     let update = |text: String| {
-        let object = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}, "data": {"text": text}});
+        let object = json!({
+            "apiVersion": "v1",
+            "kind": "ConfigMap",
+            "metadata": {"name": name},
+            "data": {"text": text},
+        });
         let (cluster, admin) = (&world.cluster, &world.cluster.administrator);
         let response = Http::with_client_cert(&cluster.ca, &admin.certificate, &admin.key).send(
             "PUT",

@@ -80,12 +80,18 @@ fn jwt_entries() -> [(&'static str, Value); 6] {
     // to the issuer.
     let documented_entry = |index: usize| {
         let entry = &documented_entries[index];
-        json!({"claimMappings": entry["claimMappings"], "claimValidationRules": entry["claimValidationRules"]})
+        json!({
+            "claimMappings": entry["claimMappings"],
+            "claimValidationRules": entry["claimValidationRules"],
+        })
     };
     [
         (
             "plain",
-            json!({"claimMappings": {"username": sub, "groups": {"claim": "groups", "prefix": "g:"}}}),
+            json!({"claimMappings": {
+                "username": sub,
+                "groups": {"claim": "groups", "prefix": "g:"},
+            }}),
         ),
         (
             "email",
@@ -96,7 +102,8 @@ fn jwt_entries() -> [(&'static str, Value); 6] {
             json!({
                 "claimMappings": {"username": {"claim": "repository", "prefix": "ci:"}},
                 "claimValidationRules": [
-                    {"claim": "owner", "requiredValue": "example"}, {"claim": "protected", "requiredValue": "true"},
+                    {"claim": "owner", "requiredValue": "example"},
+                    {"claim": "protected", "requiredValue": "true"},
                 ],
             }),
         ),
@@ -249,7 +256,10 @@ fn claim_mappings_match_apiserver() {
             let idp = &platform.provider;
             let mut entry = entry.clone();
             entry["issuer"] = json!({
-                "url": idp.issuer, "certificateAuthority": idp.ca, "audiences": ["gatepass", "second"], "audienceMatchPolicy": "MatchAny",
+                "url": idp.issuer,
+                "certificateAuthority": idp.ca,
+                "audiences": ["gatepass", "second"],
+                "audienceMatchPolicy": "MatchAny",
             });
             entry
         })
@@ -265,7 +275,13 @@ fn claim_mappings_match_apiserver() {
     let issuer = setup.for_cluster(DIRS.shared_cluster()).serve();
 
     for (_, platform, _) in &platforms {
-        let claims = json!({"email": "a", "repository": "a", "owner": "example", "protected": "true", "environment": ""});
+        let claims = json!({
+            "email": "a",
+            "repository": "a",
+            "owner": "example",
+            "protected": "true",
+            "environment": "",
+        });
         let claims = merge(merge(gitlab_claims(), &github_claims()), &claims);
         until("the API server has fetched the JWKS", || {
             api_server.authenticate_token(&platform.token("gatepass", &claims))
@@ -280,7 +296,12 @@ fn claim_mappings_match_apiserver() {
         let keys = fakes::ClientSession::new(unix_time().unsigned_abs());
         let mut claims = json!({"nonce": keys.nonce()});
         if entry_name == "rules" {
-            claims = json!({"nonce": keys.nonce(), "repository": "example/shop", "owner": "example", "protected": "true"});
+            claims = json!({
+                "nonce": keys.nonce(),
+                "repository": "example/shop",
+                "owner": "example",
+                "protected": "true",
+            });
         }
         let claims = merge(claims, &changes);
         let id_token = platform.token("gatepass", &claims);

@@ -108,27 +108,118 @@ const USER_RULES: [&str; 4] = [
 fn claim_overrides() -> [Value; 13] {
     [
         json!({}),
-        json!({"groups": "single", "roles": "", "email_verified": false, "hd": "example.org", "amr": ["pwd"], "tenant": "two"}),
-        json!({"groups": null, "realm_access": null, "email": null, "org": null, "amr": null, "hd": null}),
-        json!({"groups": [], "roles": ",", "realm_access": {}, "org": {}, "amr": [], "email": "", "id": 7}),
-        json!({"groups": {"dev": true}, "realm_access": ["dev"], "email": ["a@b"], "org": "acme", "amr": "mfa", "level": "2"}),
-        json!({"groups": ["dev", 7], "realm_access": {"roles": "dev"}, "email_verified": "true", "org": {"name": 1}, "id": 0.5}),
-        json!({"groups": ["", "dev", "dev"], "realm_access": {"roles": [null]}, "level": 1, "id": 1e21, "exp_": 1}),
-        json!({"groups": ["system:masters"], "roles": "system:masters", "realm_access": {"roles": ["system:masters"]}, "role": "system:x"}),
-        json!({"sub": "system:admin", "username": "system:admin", "email": "system:admin@example.com", "upn": "system:admin"}),
-        json!({"sub": "Zoë", "username": "Ωmega", "email": "ZOË@EXAMPLE.COM", "groups": ["dév"], "id": -1_234_567.5}),
-        json!({"sub": "a:b", "email": "no-at-sign", "tenant": ["one"], "upn": null, "groups": ["dev", "ops", "night"]}),
-        json!({"sub": "\u{212a}", "email": "@", "roles": ["dev"], "role": 7, "level": 1.5, "org": {"name": "x", "admin": "true"}}),
-        json!({"email_verified": null, "upn": "", "https://example.com/name": "", "cognito:groups": "one", "org": {"name": ""}}),
+        json!({
+            "groups": "single",
+            "roles": "",
+            "email_verified": false,
+            "hd": "example.org",
+            "amr": ["pwd"],
+            "tenant": "two",
+        }),
+        json!({
+            "groups": null,
+            "realm_access": null,
+            "email": null,
+            "org": null,
+            "amr": null,
+            "hd": null,
+        }),
+        json!({
+            "groups": [],
+            "roles": ",",
+            "realm_access": {},
+            "org": {},
+            "amr": [],
+            "email": "",
+            "id": 7,
+        }),
+        json!({
+            "groups": {"dev": true},
+            "realm_access": ["dev"],
+            "email": ["a@b"],
+            "org": "acme",
+            "amr": "mfa",
+            "level": "2",
+        }),
+        json!({
+            "groups": ["dev", 7],
+            "realm_access": {"roles": "dev"},
+            "email_verified": "true",
+            "org": {"name": 1},
+            "id": 0.5,
+        }),
+        json!({
+            "groups": ["", "dev", "dev"],
+            "realm_access": {"roles": [null]},
+            "level": 1,
+            "id": 1e21,
+            "exp_": 1,
+        }),
+        json!({
+            "groups": ["system:masters"],
+            "roles": "system:masters",
+            "realm_access": {"roles": ["system:masters"]},
+            "role": "system:x",
+        }),
+        json!({
+            "sub": "system:admin",
+            "username": "system:admin",
+            "email": "system:admin@example.com",
+            "upn": "system:admin",
+        }),
+        json!({
+            "sub": "Zoë",
+            "username": "Ωmega",
+            "email": "ZOË@EXAMPLE.COM",
+            "groups": ["dév"],
+            "id": -1_234_567.5,
+        }),
+        json!({
+            "sub": "a:b",
+            "email": "no-at-sign",
+            "tenant": ["one"],
+            "upn": null,
+            "groups": ["dev", "ops", "night"],
+        }),
+        json!({
+            "sub": "\u{212a}",
+            "email": "@",
+            "roles": ["dev"],
+            "role": 7,
+            "level": 1.5,
+            "org": {"name": "x", "admin": "true"},
+        }),
+        json!({
+            "email_verified": null,
+            "upn": "",
+            "https://example.com/name": "",
+            "cognito:groups": "one",
+            "org": {"name": ""},
+        }),
     ]
 }
 
 fn base_claims() -> Value {
     json!({
-        "username": "al", "upn": "alice@corp", "email": "alice@example.com", "email_verified": true, "groups": ["dev", "ops"],
-        "roles": "dev, ops", "role": "admin", "hd": "example.com", "tenant": "one", "realm_access": {"roles": ["dev"]},
-        "resource_access": {"kube-cluster": {"roles": ["view"]}}, "cognito:groups": ["a", "b"], "amr": ["mfa", "pwd"], "level": 2,
-        "id": 1_234_567, "org": {"name": "acme", "admin": true}, "https://example.com/name": "Alice", "nothing": null, "sub": "alice",
+        "username": "al",
+        "upn": "alice@corp",
+        "email": "alice@example.com",
+        "email_verified": true,
+        "groups": ["dev", "ops"],
+        "roles": "dev, ops",
+        "role": "admin",
+        "hd": "example.com",
+        "tenant": "one",
+        "realm_access": {"roles": ["dev"]},
+        "resource_access": {"kube-cluster": {"roles": ["view"]}},
+        "cognito:groups": ["a", "b"],
+        "amr": ["mfa", "pwd"],
+        "level": 2,
+        "id": 1_234_567,
+        "org": {"name": "acme", "admin": true},
+        "https://example.com/name": "Alice",
+        "nothing": null,
+        "sub": "alice",
     })
 }
 
@@ -147,7 +238,10 @@ fn jwt_entries() -> Vec<Value> {
         )
     });
     let groups = GROUPS.map(|groups| {
-        let mappings = json!({"username": {"expression": "claims.?none.orValue('alice')"}, "groups": {"expression": groups}});
+        let mappings = json!({
+            "username": {"expression": "claims.?none.orValue('alice')"},
+            "groups": {"expression": groups},
+        });
         json!({"claimMappings": mappings})
     });
     let rules = RULES.map(|rule| {
@@ -156,7 +250,9 @@ fn jwt_entries() -> Vec<Value> {
     });
     let user_rules = USER_RULES.map(|rule| {
         let mappings = json!({
-            "username": {"expression": "claims.sub"}, "groups": {"expression": "claims.groups"}, "uid": {"expression": "claims.tenant"},
+            "username": {"expression": "claims.sub"},
+            "groups": {"expression": "claims.groups"},
+            "uid": {"expression": "claims.tenant"},
             "extra": [{"key": "example.com/tenant", "valueExpression": "claims.tenant"}],
         });
         json!({"claimMappings": mappings, "userValidationRules": [{"expression": rule}]})
@@ -205,7 +301,11 @@ fn expression_results_match_apiserver() {
         .iter()
         .enumerate()
         .map(|(position, entry)| {
-            let issuer = json!({"url": format!("{issuer}/{position}"), "certificateAuthority": ca, "audiences": ["gatepass"]});
+            let issuer = json!({
+                "url": format!("{issuer}/{position}"),
+                "certificateAuthority": ca,
+                "audiences": ["gatepass"],
+            });
             merge(entry.clone(), &json!({"issuer": issuer}))
         })
         .collect();
@@ -230,10 +330,19 @@ fn expression_results_match_apiserver() {
     for (position, entry) in jwt.iter().enumerate() {
         let config_file = dir.join(format!("{position}.yaml"));
         let config = json!({
-            "apiVersion": "gatepass.dev/v1alpha1", "kind": "IssuerConfiguration", "authentication": {"jwt": [entry]},
-            "cluster": {"id": "c", "name": "c", "url": "https://localhost"}, "marker": {"keys": ["none"]}, "audit": {"file": "-"},
-            "listen": {"address": "127.0.0.1:1", "healthAddress": "127.0.0.1:2", "tls": {"key": "none", "certificate": "none"}},
-            "signer": {"file": {"certificate": "none", "key": "none"}}, "gateway": {},
+            "apiVersion": "gatepass.dev/v1alpha1",
+            "kind": "IssuerConfiguration",
+            "authentication": {"jwt": [entry]},
+            "cluster": {"id": "c", "name": "c", "url": "https://localhost"},
+            "marker": {"keys": ["none"]},
+            "audit": {"file": "-"},
+            "listen": {
+                "address": "127.0.0.1:1",
+                "healthAddress": "127.0.0.1:2",
+                "tls": {"key": "none", "certificate": "none"},
+            },
+            "signer": {"file": {"certificate": "none", "key": "none"}},
+            "gateway": {},
         });
         std::fs::write(&config_file, config.to_string()).expect("the test directory is writable");
 
@@ -363,8 +472,10 @@ fn interactive_whois_shows_each_rule_result() {
             let provider = &mut config["authentication"]["jwt"][0];
             provider["claimValidationRules"] =
                 json!([{"expression": "claims.email.endsWith('@example.test')"}]);
-            provider["userValidationRules"] =
-                json!([{"expression": "'night' in user.groups", "message": "only the night shift gets in"}]);
+            provider["userValidationRules"] = json!([{
+                "expression": "'night' in user.groups",
+                "message": "only the night shift gets in",
+            }]);
         });
     });
     let config = world.dir.join("issuer/issuer.yaml").display().to_string();

@@ -181,7 +181,11 @@ fn only_permanent_errors_discard_refresh_token() {
             "without a valid token response",
         ),
         (
-            json!({"status": 302, "headers": {"location": format!("{}/token", world.idp.issuer)}, "body": ""}),
+            json!({
+                "status": 302,
+                "headers": {"location": format!("{}/token", world.idp.issuer)},
+                "body": "",
+            }),
             "without a valid token response",
         ),
     ] {
@@ -221,9 +225,10 @@ fn only_permanent_errors_discard_refresh_token() {
         offset += 2 * HOUR;
         set_clock(&world, offset);
         // Fail only the refresh. The subsequent login redeems its code at the same endpoint.
-        world
-            .idp
-            .set(&json!({"fail": {"/token": {"status": status, "body": body}}, "failTimes": {"/token": 1}}));
+        world.idp.set(&json!({
+            "fail": {"/token": {"status": status, "body": body}},
+            "failTimes": {"/token": 1},
+        }));
         let run = alice.get_credential(&world.issuer).expect_ok();
         browser_launches += 1;
         assert_eq!(

@@ -47,10 +47,23 @@ pub(super) fn merge(mut object: Value, changes: &Value) -> Value {
 /// The claims of a job that GitHub runs after a push to the protected branch `main`.
 pub(super) fn github_claims() -> Value {
     json!({
-        "sub": "repo:example/shop:ref:refs/heads/main", "repository": "example/shop", "repository_owner": "example",
-        "repository_id": "74", "repository_owner_id": "65", "repository_visibility": "private", "ref": "refs/heads/main",
-        "ref_type": "branch", "ref_protected": "true", "event_name": "push", "head_ref": "", "base_ref": "", "actor": "octocat",
-        "workflow": "deploy", "run_id": "1", "run_attempt": "1", "runner_environment": "github-hosted",
+        "sub": "repo:example/shop:ref:refs/heads/main",
+        "repository": "example/shop",
+        "repository_owner": "example",
+        "repository_id": "74",
+        "repository_owner_id": "65",
+        "repository_visibility": "private",
+        "ref": "refs/heads/main",
+        "ref_type": "branch",
+        "ref_protected": "true",
+        "event_name": "push",
+        "head_ref": "",
+        "base_ref": "",
+        "actor": "octocat",
+        "workflow": "deploy",
+        "run_id": "1",
+        "run_attempt": "1",
+        "runner_environment": "github-hosted",
         "job_workflow_ref": "example/shop/.github/workflows/deploy.yaml@refs/heads/main",
     })
 }
@@ -58,11 +71,23 @@ pub(super) fn github_claims() -> Value {
 /// The claims of the equivalent GitLab job.
 pub(super) fn gitlab_claims() -> Value {
     json!({
-        "sub": "project_path:example/shop:ref_type:branch:ref:main", "project_path": "example/shop", "project_id": "20",
-        "namespace_path": "example", "namespace_id": "72", "ref": "main", "ref_path": "refs/heads/main", "ref_type": "branch",
-        "ref_protected": "true", "pipeline_source": "push", "user_login": "alice", "user_email": "alice@example.com", "job_id": "302",
+        "sub": "project_path:example/shop:ref_type:branch:ref:main",
+        "project_path": "example/shop",
+        "project_id": "20",
+        "namespace_path": "example",
+        "namespace_id": "72",
+        "ref": "main",
+        "ref_path": "refs/heads/main",
+        "ref_type": "branch",
+        "ref_protected": "true",
+        "pipeline_source": "push",
+        "user_login": "alice",
+        "user_email": "alice@example.com",
+        "job_id": "302",
         // The job has run for half an hour.
-        "iat": unix_time() - 1800, "nbf": unix_time() - 1805, "exp": unix_time() + 1800,
+        "iat": unix_time() - 1800,
+        "nbf": unix_time() - 1805,
+        "exp": unix_time() + 1800,
     })
 }
 
@@ -307,8 +332,16 @@ fn reads_id_token_from_file_or_command() {
     let runner = fixture.runner("other-platforms");
     runner.trust_issuer(&fixture.issuer);
     runner.write_kubeconfig(&json!({
-        "apiVersion": "v1", "kind": "Config", "current-context": "c",
-        "clusters": [{"name": "c", "cluster": {"server": DIRS.shared_cluster().url, "certificate-authority-data": base64(&DIRS.shared_cluster().ca)}}],
+        "apiVersion": "v1",
+        "kind": "Config",
+        "current-context": "c",
+        "clusters": [{
+            "name": "c",
+            "cluster": {
+                "server": DIRS.shared_cluster().url,
+                "certificate-authority-data": base64(&DIRS.shared_cluster().ca),
+            },
+        }],
         "users": [{"name": "u", "user": {"exec": Machine::exec_stanza()}}],
         "contexts": [{"name": "c", "context": {"cluster": "c", "user": "u"}}],
     }));
@@ -401,7 +434,11 @@ fn rejects_untrusted_or_expired_job_tokens() {
 
     let other_owner = json!({"repository": "stranger/shop", "repository_owner": "stranger"});
     let fork = json!({
-        "event_name": "pull_request", "ref": "refs/pull/7/merge", "ref_protected": "false", "head_ref": "evil", "base_ref": "main",
+        "event_name": "pull_request",
+        "ref": "refs/pull/7/merge",
+        "ref_protected": "false",
+        "head_ref": "evil",
+        "base_ref": "main",
         "sub": "repo:example/shop:pull_request",
     });
     // `pull_request_target` runs in the context of the protected branch.

@@ -169,7 +169,11 @@ fn webhooks_accept_only_apiserver_clients() {
     let mallory = client_ca.client("mallory", "x");
 
     let events = json!({"kind": "EventList", "apiVersion": "audit.k8s.io/v1", "items": []});
-    let review = json!({"kind": "SubjectAccessReview", "apiVersion": "authorization.k8s.io/v1", "spec": {"user": "x"}});
+    let review = json!({
+        "kind": "SubjectAccessReview",
+        "apiVersion": "authorization.k8s.io/v1",
+        "spec": {"user": "x"},
+    });
     for (path, body) in [("/v1/audit", &events), ("/v1/authorize", &review)] {
         let send = |http: &Http| {
             let json = [("content-type", "application/json")];

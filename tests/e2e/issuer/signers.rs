@@ -145,7 +145,8 @@ fn openbao_signer_recovers_but_rejects_other_key() {
 
     // Replace the key with a different one of the same name.
     vault.shell(
-        "vault write transit/keys/gatepass/config deletion_allowed=true; vault delete transit/keys/gatepass
+        "vault write transit/keys/gatepass/config deletion_allowed=true
+         vault delete transit/keys/gatepass
          vault write transit/keys/gatepass type=ecdsa-p256",
     );
     alice.forget_credential();

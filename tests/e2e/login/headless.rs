@@ -295,7 +295,9 @@ pub(crate) fn approve_device(
 fn device_flow_creates_renewable_session() {
     let world = world_with_device_flow("device");
     let slow_down = json!({
-        "status": 400, "headers": {"content-type": "application/json"}, "body": r#"{"error": "slow_down"}"#,
+        "status": 400,
+        "headers": {"content-type": "application/json"},
+        "body": r#"{"error": "slow_down"}"#,
     });
     world
         .idp

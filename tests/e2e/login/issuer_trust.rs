@@ -192,7 +192,10 @@ fn kubeconfig_can_only_run_get_credential() {
     ] {
         let mut command = fixture.alice.command("kubectl-gatepass");
         command.args(args);
-        let info = r#"{"kind":"ExecCredential","apiVersion":"client.authentication.k8s.io/v1","spec":{"interactive":false}}"#;
+        let info = concat!(
+            r#"{"kind":"ExecCredential","apiVersion":"client.authentication.k8s.io/v1","#,
+            r#""spec":{"interactive":false}}"#
+        );
         command.env("KUBERNETES_EXEC_INFO", info);
         let refused = fixture
             .alice

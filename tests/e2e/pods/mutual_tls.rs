@@ -55,7 +55,10 @@ fn only_allowed_pod_connects_before_and_after_renewal() {
     };
     expect_response("till", "web\n");
     expect_response("outsider", "403 Forbidden");
-    let connect = r#"printf "GET /hostname HTTP/1.0\r\n\r\n" | openssl s_client -ign_eof -connect web.shop.svc:8443"#;
+    let connect = concat!(
+        r#"printf "GET /hostname HTTP/1.0\r\n\r\n" | "#,
+        "openssl s_client -ign_eof -connect web.shop.svc:8443"
+    );
     assert!(exec_in("outsider", connect).contains("No required SSL certificate"));
     let forged = TestCa::new("mallory").client_in_groups("shop/till", &[]);
     let connect_with_forged = format!(

@@ -23,7 +23,12 @@ fn network_policy_allows_notification_delivery() {
     let values = json!({
         "replicas": 1,
         "sudo": [{"role": "debug", "for": ["dev"]}],
-        "notifications": {"secret": "gatepass-notifications", "format": "json", "port": receiver.address.port(), "ca": receiver.ca.pem()},
+        "notifications": {
+            "secret": "gatepass-notifications",
+            "format": "json",
+            "port": receiver.address.port(),
+            "ca": receiver.ca.pem(),
+        },
     });
     for (name, text) in [("url", receiver.url()), ("values.yaml", values.to_string())] {
         fs::write(dir.join(name), text).expect("the test directory is writable");

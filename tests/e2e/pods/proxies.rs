@@ -97,7 +97,12 @@ fn check_kubectl_through_proxy(
     let kubectl = |args: &[&str]| user.kubectl_without_terminal(args).expect_ok().stdout;
 
     assert!(kubectl(&["get", "pods"]).contains(POD));
-    let object = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}, "data": {"text": "x".repeat(200_000)}});
+    let object = json!({
+        "apiVersion": "v1",
+        "kind": "ConfigMap",
+        "metadata": {"name": name},
+        "data": {"text": "x".repeat(200_000)},
+    });
     write_atomically(&user.dir.join("home/object.json"), &object.to_string());
     assert!(kubectl(&["apply", "-f", "object.json"]).contains("created"));
 

@@ -44,14 +44,22 @@ fn container_with_delegated_credential_can_only_read() {
     lend.wait_for(" -v ");
     let directory = lend.wait_for(":/k8s:ro");
     release.node.apply(&json!({
-        "apiVersion": "v1", "kind": "Pod", "metadata": {"name": "agent", "namespace": "lent"},
+        "apiVersion": "v1",
+        "kind": "Pod",
+        "metadata": {"name": "agent", "namespace": "lent"},
         "spec": {
             "automountServiceAccountToken": false,
-            "volumes": [{"name": "credentials", "hostPath": {"path": directory}}, {"name": "kubectl", "hostPath": {"path": "/run/programs/kubectl"}}],
+            "volumes": [
+                {"name": "credentials", "hostPath": {"path": directory}},
+                {"name": "kubectl", "hostPath": {"path": "/run/programs/kubectl"}},
+            ],
             "containers": [{
-                "name": "agent", "image": "busybox:1", "env": [{"name": "KUBECONFIG", "value": "/k8s/config"}],
+                "name": "agent",
+                "image": "busybox:1",
+                "env": [{"name": "KUBECONFIG", "value": "/k8s/config"}],
                 "volumeMounts": [
-                    {"name": "credentials", "mountPath": "/k8s", "readOnly": true}, {"name": "kubectl", "mountPath": "/bin/kubectl", "readOnly": true},
+                    {"name": "credentials", "mountPath": "/k8s", "readOnly": true},
+                    {"name": "kubectl", "mountPath": "/bin/kubectl", "readOnly": true},
                 ],
             }],
         },

@@ -55,8 +55,14 @@ impl Gateway {
 
     fn grant_cluster_admin(&self, user: &str) {
         let binding = json!({
-            "apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRoleBinding", "metadata": {"name": format!("gateway-{user}")},
-            "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "cluster-admin"},
+            "apiVersion": "rbac.authorization.k8s.io/v1",
+            "kind": "ClusterRoleBinding",
+            "metadata": {"name": format!("gateway-{user}")},
+            "roleRef": {
+                "apiGroup": "rbac.authorization.k8s.io",
+                "kind": "ClusterRole",
+                "name": "cluster-admin",
+            },
             "subjects": [{"kind": "User", "apiGroup": "rbac.authorization.k8s.io", "name": user}],
         });
         self.node.apply(&binding);
@@ -502,7 +508,11 @@ fn streams_survive_renewal_until_groups_change() {
         config["certificate"]["ttl"] = "1m".into();
         let url = config["cluster"]["url"].clone();
         let pod_provider = json!({
-            "issuer": {"url": platform.provider.issuer, "audiences": [url], "certificateAuthority": platform.provider.ca},
+            "issuer": {
+                "url": platform.provider.issuer,
+                "audiences": [url],
+                "certificateAuthority": platform.provider.ca,
+            },
             "claimMappings": {"username": {"claim": "sub", "prefix": "pod:"}},
             "claimValidationRules": [{"claim": "sub", "requiredValue": "controller"}],
             "clients": [{"clientId": url, "flows": ["workload"], "binding": "off"}],

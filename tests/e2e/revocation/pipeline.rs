@@ -60,8 +60,11 @@ fn documented_job_offboards_a_user_in_a_fleet() {
     let idp = Idp::start(&dir.join("idp"));
     let github = CiPlatform::start(&dir.join("github"));
     github.set_job_claims(&json!({
-        "sub": "repo:example/offboarding:ref:refs/heads/main", "repository": "example/offboarding", "repository_owner": "example",
-        "ref": "refs/heads/main", "event_name": "workflow_dispatch",
+        "sub": "repo:example/offboarding:ref:refs/heads/main",
+        "repository": "example/offboarding",
+        "repository_owner": "example",
+        "ref": "refs/heads/main",
+        "event_name": "workflow_dispatch",
     }));
     let start_site = |number: usize| {
         let name = format!("c{number:02}");

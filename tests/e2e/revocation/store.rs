@@ -112,7 +112,10 @@ fn crd_rejects_invalid_revocations() {
         ),
         (
             "blocked-certificate",
-            json!({"target": {"credentialId": format!("X509SHA256={}", "a".repeat(64))}, "blockIssuance": true}),
+            json!({
+                "target": {"credentialId": format!("X509SHA256={}", "a".repeat(64))},
+                "blockIssuance": true,
+            }),
             "blockIssuance cannot be used with a credential ID",
         ),
         (
@@ -146,8 +149,11 @@ fn crd_rejects_invalid_revocations() {
 fn kubectl_describes_revocations() {
     let cluster = cluster_with_crd();
     let spec = json!({
-        "target": {"user": "shown"}, "loggedInBefore": "2026-11-22T02:00:00Z", "blockIssuance": true,
-        "expiresAt": "2036-11-23T02:00:00Z", "reason": "laptop stolen, ticket 4711",
+        "target": {"user": "shown"},
+        "loggedInBefore": "2026-11-22T02:00:00Z",
+        "blockIssuance": true,
+        "expiresAt": "2036-11-23T02:00:00Z",
+        "reason": "laptop stolen, ticket 4711",
     });
     apply(cluster, "shown", &spec);
 

@@ -122,8 +122,11 @@ fn start_world() -> World {
         setup.edit(|config| {
             config["gateway"]["bearerTokens"] = "always".into();
             config["sudo"] = json!([{"role": "admin", "for": [GROUP], "login": {"maxAge": "off"}}]);
-            config["web"] =
-                json!({"headlamp": headlamp, "clientId": "gatepass-web", "clientSecretFile": "secret"});
+            config["web"] = json!({
+                "headlamp": headlamp,
+                "clientId": "gatepass-web",
+                "clientSecretFile": "secret",
+            });
         });
     });
     let callback = format!("{}/v1/callback", world.issuer.url);

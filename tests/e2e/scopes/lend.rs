@@ -29,8 +29,14 @@ fn gateway_and_admin(name: &'static str, ttl: &str) -> (World, Machine) {
     let group = format!("lenders-{name}");
     world.idp.set_user("alice", &json!({"groups": [group]}));
     let binding = json!({
-        "apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRoleBinding", "metadata": {"name": group},
-        "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "cluster-admin"},
+        "apiVersion": "rbac.authorization.k8s.io/v1",
+        "kind": "ClusterRoleBinding",
+        "metadata": {"name": group},
+        "roleRef": {
+            "apiGroup": "rbac.authorization.k8s.io",
+            "kind": "ClusterRole",
+            "name": "cluster-admin",
+        },
         "subjects": [{"kind": "Group", "apiGroup": "rbac.authorization.k8s.io", "name": group}],
     });
     world.cluster.apply(&binding);
@@ -139,7 +145,11 @@ fn with_delegation<T>(
 #[test]
 fn delegated_kubectl_reads_only_within_scope() {
     let (world, alice) = gateway_and_admin("reads", "10m");
-    world.cluster.apply(&json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "greeting", "namespace": "default"}}));
+    world.cluster.apply(&json!({
+        "apiVersion": "v1",
+        "kind": "ConfigMap",
+        "metadata": {"name": "greeting", "namespace": "default"},
+    }));
     let run_delegated = |script: &str| {
         alice.gatepass(&["lend", "--read", "-n", "default", "--", "sh", "-c", script])
     };
@@ -262,10 +272,22 @@ fn all_resources(world: &World) -> Vec<(String, Vec<String>)> {
 /// Adds a resource that holds credentials although it is not a Secret.
 fn install_rancher_tokens(world: &World) {
     let name = "tokens.management.cattle.io";
-    let version = json!({"name": "v3", "served": true, "storage": true, "schema": {"openAPIV3Schema": {"type": "object"}}});
+    let version = json!({
+        "name": "v3",
+        "served": true,
+        "storage": true,
+        "schema": {"openAPIV3Schema": {"type": "object"}},
+    });
     world.cluster.apply(&json!({
-        "apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition", "metadata": {"name": name},
-        "spec": {"group": "management.cattle.io", "scope": "Cluster", "names": {"kind": "Token", "plural": "tokens"}, "versions": [version]},
+        "apiVersion": "apiextensions.k8s.io/v1",
+        "kind": "CustomResourceDefinition",
+        "metadata": {"name": name},
+        "spec": {
+            "group": "management.cattle.io",
+            "scope": "Cluster",
+            "names": {"kind": "Token", "plural": "tokens"},
+            "versions": [version],
+        },
     }));
     until("the API server lists the resource", || {
         all_resources(world)
@@ -279,12 +301,18 @@ fn grant_read(world: &World, group: &str, resources: &[&str], namespace: Option<
     let rbac = "rbac.authorization.k8s.io/v1";
     let rule =
         json!({"apiGroups": ["*"], "resources": resources, "verbs": ["get", "list", "watch"]});
-    world.cluster.apply(
-        &json!({"apiVersion": rbac, "kind": "ClusterRole", "metadata": {"name": group}, "rules": [rule]}),
-    );
     world.cluster.apply(&json!({
-        "apiVersion": rbac, "kind": namespace.map_or("ClusterRoleBinding", |_| "RoleBinding"), "metadata": {"name": group, "namespace": namespace},
-        "roleRef": {"kind": "ClusterRole", "name": group}, "subjects": [{"kind": "Group", "name": group}],
+        "apiVersion": rbac,
+        "kind": "ClusterRole",
+        "metadata": {"name": group},
+        "rules": [rule],
+    }));
+    world.cluster.apply(&json!({
+        "apiVersion": rbac,
+        "kind": namespace.map_or("ClusterRoleBinding", |_| "RoleBinding"),
+        "metadata": {"name": group, "namespace": namespace},
+        "roleRef": {"kind": "ClusterRole", "name": group},
+        "subjects": [{"kind": "Group", "name": group}],
     }));
 }
 
@@ -480,9 +508,21 @@ fn copied_directory_works_only_at_gateway_until_exit() {
             .expect("the test directory is writable");
         for certificate in ["token.crt", "tls.crt"] {
             let config = json!({
-                "apiVersion": "v1", "kind": "Config", "current-context": "x", "contexts": [{"name": "x", "context": {"cluster": "x", "user": "x"}}],
-                "clusters": [{"name": "x", "cluster": {"server": world.cluster.url, "certificate-authority": world.cluster.ca_file()}}],
-                "users": [{"name": "x", "user": {"client-certificate": certificate, "client-key": "tls.key"}}],
+                "apiVersion": "v1",
+                "kind": "Config",
+                "current-context": "x",
+                "contexts": [{"name": "x", "context": {"cluster": "x", "user": "x"}}],
+                "clusters": [{
+                    "name": "x",
+                    "cluster": {
+                        "server": world.cluster.url,
+                        "certificate-authority": world.cluster.ca_file(),
+                    },
+                }],
+                "users": [{
+                    "name": "x",
+                    "user": {"client-certificate": certificate, "client-key": "tls.key"},
+                }],
             });
             let file = credentials.copy.join("direct");
             fs::write(&file, config.to_string()).expect("the test directory is writable");
@@ -560,7 +600,11 @@ impl McpServer {
             .expect("the program runs");
         let responses = BufReader::new(child.stdout.take().expect("a pipe")).lines();
         let mut server = Self { child, responses };
-        let client = json!({"protocolVersion": "2025-06-18", "capabilities": {}, "clientInfo": {"name": "agent", "version": "1"}});
+        let client = json!({
+            "protocolVersion": "2025-06-18",
+            "capabilities": {},
+            "clientInfo": {"name": "agent", "version": "1"},
+        });
         server.request("initialize", &client);
         server
     }

@@ -214,7 +214,11 @@ fn role_is_limited_to_its_shell() {
         .expect_refused(&["Forbidden"]);
 
     // A copy of the shell's credentials works while the shell runs.
-    shell.type_line(r#"at=${KUBECONFIG%/*}; cp -R "$at" copy && sed "s|$at/||g" "$KUBECONFIG" >copy/config && ln -s "$at" link; echo copied $?"#);
+    shell.type_line(concat!(
+        r#"at=${KUBECONFIG%/*}; cp -R "$at" copy && "#,
+        r#"sed "s|$at/||g" "$KUBECONFIG" >copy/config && "#,
+        r#"ln -s "$at" link; echo copied $?"#
+    ));
     shell.wait_for("copied 0");
     let get_secrets_with_copy =
         || alice.kubectl_without_terminal(&["--kubeconfig=copy/config", "get", "secrets"]);

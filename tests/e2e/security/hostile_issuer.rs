@@ -88,8 +88,13 @@ fn refuse_certificates(
             return Some((honest_status, honest_body));
         }
         let mut body = json!({
-            "type": format!("urn:gatepass:problem:{code}"), "title": "no", "status": status, "code": code,
-            "detail": "because", "requestId": "r-1", "serverTime": honest_body["serverTime"],
+            "type": format!("urn:gatepass:problem:{code}"),
+            "title": "no",
+            "status": status,
+            "code": code,
+            "detail": "because",
+            "requestId": "r-1",
+            "serverTime": honest_body["serverTime"],
         });
         if !login_after.is_null() {
             body["loginAfter"] = match login_after.as_str() {

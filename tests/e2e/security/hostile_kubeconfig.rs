@@ -39,17 +39,28 @@ impl Fixture {
 
     fn write_kubeconfig(&self, tamper: impl FnOnce(&mut Value, &mut Value)) {
         let mut exec = Machine::exec_stanza();
-        let mut extension = json!({"issuer": self.issuer.url, "certificateAuthorityData": base64(&self.issuer.serving_ca)});
+        let mut extension = json!({
+            "issuer": self.issuer.url,
+            "certificateAuthorityData": base64(&self.issuer.serving_ca),
+        });
         tamper(&mut exec, &mut extension);
         self.alice.write_kubeconfig(&json!({
-            "apiVersion": "v1", "kind": "Config", "current-context": "hostile",
+            "apiVersion": "v1",
+            "kind": "Config",
+            "current-context": "hostile",
             "contexts": [{"name": "hostile", "context": {"cluster": "hostile", "user": "hostile"}}],
             "users": [{"name": "hostile", "user": {"exec": exec}}],
-            "clusters": [{"name": "hostile", "cluster": {
-                "server": "https://127.0.0.1:1",
-                "insecure-skip-tls-verify": true,
-                "extensions": [{"name": "client.authentication.k8s.io/exec", "extension": extension}],
-            }}],
+            "clusters": [{
+                "name": "hostile",
+                "cluster": {
+                    "server": "https://127.0.0.1:1",
+                    "insecure-skip-tls-verify": true,
+                    "extensions": [{
+                        "name": "client.authentication.k8s.io/exec",
+                        "extension": extension,
+                    }],
+                },
+            }],
         }));
     }
 
@@ -160,7 +171,10 @@ fn rejects_unsafe_settings_in_kubeconfig() {
 
     // The permitted settings work.
     let allowed = fixture.kubectl_with(|exec, extension| {
-        exec["env"] = json!([{"name": "GATEPASS_ISSUER", "value": fixture.issuer.url}, {"name": "GATEPASS_PROFILE", "value": "work"}]);
+        exec["env"] = json!([
+            {"name": "GATEPASS_ISSUER", "value": fixture.issuer.url},
+            {"name": "GATEPASS_PROFILE", "value": "work"},
+        ]);
         extension["profile"] = json!("work");
     });
     assert_eq!(fixture.issuer.issued_count(), 1, "{}", allowed.stderr);

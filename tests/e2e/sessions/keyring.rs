@@ -96,10 +96,16 @@ fn exec_info(machine: &Machine, interactive: bool) -> String {
     // to the same caller.
     let call_number = machine.transcript().len().to_string();
     json!({
-        "apiVersion": "client.authentication.k8s.io/v1", "kind": "ExecCredential", "metadata": {"name": call_number},
-        "spec": {"interactive": interactive, "cluster": {
-            "server": cluster["server"], "config": cluster["extensions"][0]["extension"],
-        }},
+        "apiVersion": "client.authentication.k8s.io/v1",
+        "kind": "ExecCredential",
+        "metadata": {"name": call_number},
+        "spec": {
+            "interactive": interactive,
+            "cluster": {
+                "server": cluster["server"],
+                "config": cluster["extensions"][0]["extension"],
+            },
+        },
     })
     .to_string()
 }

@@ -71,7 +71,9 @@ impl<'a> ScopedCommand<'a> {
     pub(crate) fn start(machine: &'a Machine, command: &[&str]) -> Self {
         let script = r#"
             at=${KUBECONFIG%/*}; rm -rf copy; cp -r "$at" copy; sed -i "s|$at/||g" copy/config
-            for signal in TERM HUP INT; do trap "kubectl get pods && echo $signal >cleaned-up; exit 7" $signal; done
+            for signal in TERM HUP INT; do
+              trap "kubectl get pods && echo $signal >cleaned-up; exit 7" $signal
+            done
             echo "$at" >directory.new; mv directory.new directory
             exec 3<&0; cat <&3 & wait"#;
         let home = machine.dir.join("home");

@@ -179,7 +179,10 @@ fn stolen_cookie_has_limited_use() {
         status_as_cookie(&cookie_value(tab.press("Log in again"))),
         200
     );
-    fixture.idp.set(&json!({"backchannelUri": fixture.url("/v1/backchannel-logout"), "backchannelCa": fixture.issuer.serving_ca}));
+    fixture.idp.set(&json!({
+        "backchannelUri": fixture.url("/v1/backchannel-logout"),
+        "backchannelCa": fixture.issuer.serving_ca,
+    }));
     fixture.idp.back_channel_logout("stella", "gatepass-web");
     tab.wait_for_text("logged out at the identity provider");
 }

@@ -117,8 +117,11 @@ impl Fixture {
         setup.enable_gateway();
         let ingress = proxy.map(|proxy| setup.behind_ingress(proxy));
         setup.edit(|config| {
-            config["web"] =
-                json!({"headlamp": headlamp(), "clientId": "gatepass-web", "clientSecretFile": "secret"});
+            config["web"] = json!({
+                "headlamp": headlamp(),
+                "clientId": "gatepass-web",
+                "clientSecretFile": "secret",
+            });
             config["sudo"] =
                 json!([{"role": "cluster-admin", "for": ["dev"], "approval": {"by": ["oncall"]}}]);
         });

@@ -56,7 +56,11 @@ pub(crate) const REVIEWS: Target = Target {
     seeds: || {
         to_seeds(users().map(|(user, groups, extra)| {
             let spec = json!({"user": user, "uid": "1", "groups": groups, "extra": extra});
-            json!({"apiVersion": "authorization.k8s.io/v1", "kind": "SubjectAccessReview", "spec": spec})
+            json!({
+                "apiVersion": "authorization.k8s.io/v1",
+                "kind": "SubjectAccessReview",
+                "spec": spec,
+            })
         }))
     },
     run: |input| {
@@ -94,14 +98,20 @@ pub(crate) const AUDIT_EVENTS: Target = Target {
     seeds: || {
         let events = users().map(|(username, groups, extra)| {
             json!({
-                "auditID": "1", "verb": "get", "requestURI": "/api?a=[\"],{\\", "sourceIPs": ["192.0.2.1"],
+                "auditID": "1",
+                "verb": "get",
+                "requestURI": "/api?a=[\"],{\\",
+                "sourceIPs": ["192.0.2.1"],
                 "user": {"username": username, "groups": groups, "extra": extra},
                 "requestReceivedTimestamp": "2026-09-21T14:13:20.000000Z",
             })
         });
-        to_seeds([
-            json!({"kind": "EventList", "apiVersion": "audit.k8s.io/v1", "metadata": {}, "items": events}),
-        ])
+        to_seeds([json!({
+            "kind": "EventList",
+            "apiVersion": "audit.k8s.io/v1",
+            "metadata": {},
+            "items": events,
+        })])
     },
     run: |input| {
         thread_local!(static RULES: DetectionRules = DetectionRules::default());

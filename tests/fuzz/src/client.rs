@@ -43,7 +43,11 @@ more: 1.50
 pub(crate) const KUBECONFIGS: Target = Target {
     name: "kubeconfigs",
     seeds: || {
-        let cluster = json!({"server": "https://api.test", "proxy-url": "socks5://a", "config": {"issuer": URL}});
+        let cluster = json!({
+            "server": "https://api.test",
+            "proxy-url": "socks5://a",
+            "config": {"issuer": URL},
+        });
         let exec_info =
             json!({"apiVersion": "client.authentication.k8s.io/v1", "spec": {"cluster": cluster}});
         let utf16 = KUBECONFIG
@@ -100,7 +104,12 @@ pub(crate) const METADATA: Target = Target {
             return;
         };
         let idp = json!({
-            "issuer": IDP, "clientId": "gatepass", "scopes": ["openid"], "maxTokenAgeSeconds": 600, "flows": [], "binding": "required",
+            "issuer": IDP,
+            "clientId": "gatepass",
+            "scopes": ["openid"],
+            "maxTokenAgeSeconds": 600,
+            "flows": [],
+            "binding": "required",
         });
         let (pinned, requested) = (from_value(idp.clone()), from_value(idp));
         if let Ok(provider) = Provider::new(&pinned.expect("a provider"), HTTP.clone(), metadata) {

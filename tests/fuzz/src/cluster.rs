@@ -40,8 +40,17 @@ pub(crate) struct Fixture {
 /// Alice's claims.
 pub(crate) fn claims(nonce: &str) -> Value {
     json!({
-        "iss": IDP, "aud": "gatepass", "sub": "1", "iat": NOW, "exp": NOW.add_seconds(3600), "nonce": nonce, "auth_time": NOW,
-        "email": "alice@example.test", "email_verified": true, "groups": ["dev", "ops"], "roles": "a,b",
+        "iss": IDP,
+        "aud": "gatepass",
+        "sub": "1",
+        "iat": NOW,
+        "exp": NOW.add_seconds(3600),
+        "nonce": nonce,
+        "auth_time": NOW,
+        "email": "alice@example.test",
+        "email_verified": true,
+        "groups": ["dev", "ops"],
+        "roles": "a,b",
     })
 }
 

@@ -86,7 +86,11 @@ pub(crate) const TOKENS: Target = Target {
 pub(crate) const PROOFS: Target = Target {
     name: "proofs",
     seeds: || {
-        let header = json!({"typ": "dpop+jwt", "alg": "ES256", "jwk": {"kty": "EC", "crv": "P-256", "x": "KEY-X", "y": "KEY-Y"}});
+        let header = json!({
+            "typ": "dpop+jwt",
+            "alg": "ES256",
+            "jwk": {"kty": "EC", "crv": "P-256", "x": "KEY-X", "y": "KEY-Y"},
+        });
         let url = format!("{URL}{}", path::CERTIFICATES);
         let mut claims = FIXTURE
             .session

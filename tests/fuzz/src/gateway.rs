@@ -23,7 +23,11 @@ static GENUINE_CREDENTIALS: LazyLock<(String, Vec<u8>)> = LazyLock::new(|| {
     // that attribute.
     (claims["groups"], claims["roles"]) = (json!([]), json!(""));
     let token = FIXTURE.idp.sign("ES256", &claims);
-    let body = json!({"idToken": token, "csr": FIXTURE.csr, "purpose": {"by": "agent", "until": NOW.add_seconds(300)}});
+    let body = json!({
+        "idToken": token,
+        "csr": FIXTURE.csr,
+        "purpose": {"by": "agent", "until": NOW.add_seconds(300)},
+    });
     let delegated = FIXTURE
         .request_certificate(body.to_string().as_bytes())
         .expect("a valid request");

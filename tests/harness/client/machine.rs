@@ -377,8 +377,13 @@ impl Machine {
         // once per kubectl process.
         let number = self.run_count.fetch_add(1, Ordering::SeqCst);
         let info = json!({
-            "apiVersion": "client.authentication.k8s.io/v1", "kind": "ExecCredential", "metadata": {"name": number.to_string()},
-            "spec": {"interactive": true, "cluster": {"server": "https://localhost", "config": config}},
+            "apiVersion": "client.authentication.k8s.io/v1",
+            "kind": "ExecCredential",
+            "metadata": {"name": number.to_string()},
+            "spec": {
+                "interactive": true,
+                "cluster": {"server": "https://localhost", "config": config},
+            },
         });
         let mut command = self.command("kubectl-gatepass");
         command

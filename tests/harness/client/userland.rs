@@ -105,7 +105,10 @@ impl Userland {
                 r#"tar -C usr/local/bin -xzf "$RELEASE/kubectl-gatepass-$PLATFORM.tar.gz""#
             }
             Package::Deb => {
-                r#"cp "$RELEASE/kubectl-gatepass-$PLATFORM.deb" tmp/plugin.deb; ../enter 0 dpkg -i /tmp/plugin.deb"#
+                concat!(
+                    r#"cp "$RELEASE/kubectl-gatepass-$PLATFORM.deb" tmp/plugin.deb; "#,
+                    "../enter 0 dpkg -i /tmp/plugin.deb"
+                )
             }
         };
         let home = format!("/home/{user}");

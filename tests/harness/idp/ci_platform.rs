@@ -101,7 +101,13 @@ impl CiPlatform {
 fn sign_token(idp: &fakes::Idp, audience: &str, job_claims: &Value) -> String {
     let now = unix_time();
     let mut claims = json!({
-        "iss": idp.issuer(), "aud": audience, "sub": "job", "jti": "token-1", "iat": now, "nbf": now - 5, "exp": now + 300,
+        "iss": idp.issuer(),
+        "aud": audience,
+        "sub": "job",
+        "jti": "token-1",
+        "iat": now,
+        "nbf": now - 5,
+        "exp": now + 300,
     });
     for (name, value) in job_claims.as_object().expect("claims") {
         claims[name] = value.clone();

@@ -133,20 +133,33 @@ impl Keycloak {
 fn realm(users: &[&str]) -> Value {
     let user = |name: &&str| {
         json!({
-            "id": name, "username": name, "enabled": true, "email": format!("{name}@example.com"), "firstName": name, "lastName": name,
-            "groups": ["dev"], "realmRoles": ["offline_access"], "credentials": [{"type": "password", "value": format!("{name}-pw")}],
+            "id": name,
+            "username": name,
+            "enabled": true,
+            "email": format!("{name}@example.com"),
+            "firstName": name,
+            "lastName": name,
+            "groups": ["dev"],
+            "realmRoles": ["offline_access"],
+            "credentials": [{"type": "password", "value": format!("{name}-pw")}],
         })
     };
     let groups_mapper = json!({
-        "name": "groups", "protocol": "openid-connect", "protocolMapper": "oidc-group-membership-mapper",
+        "name": "groups",
+        "protocol": "openid-connect",
+        "protocolMapper": "oidc-group-membership-mapper",
         "config": {"claim.name": "groups", "full.path": "false", "id.token.claim": "true"},
     });
     json!({
-        "realm": "test", "enabled": true, "accessTokenLifespan": 60,
+        "realm": "test",
+        "enabled": true,
+        "accessTokenLifespan": 60,
         "groups": [{"id": "dev", "name": "dev"}],
         "users": users.iter().map(user).collect::<Vec<_>>(),
         "clients": [{
-            "clientId": CLIENT_ID, "publicClient": true, "redirectUris": ["http://127.0.0.1/callback"],
+            "clientId": CLIENT_ID,
+            "publicClient": true,
+            "redirectUris": ["http://127.0.0.1/callback"],
             "protocolMappers": [groups_mapper],
             "attributes": {
                 "pkce.code.challenge.method": "S256",

@@ -99,7 +99,9 @@ impl Cluster {
     pub fn another_with_jwt_auth(&self, dir: &Path, jwt: &Value) -> Self {
         std::fs::create_dir_all(dir).expect("the test directory is writable");
         let configuration = json!({
-            "apiVersion": "apiserver.config.k8s.io/v1", "kind": "AuthenticationConfiguration", "jwt": jwt,
+            "apiVersion": "apiserver.config.k8s.io/v1",
+            "kind": "AuthenticationConfiguration",
+            "jwt": jwt,
         });
         write_atomically(&dir.join(AUTHENTICATION_FILE), &configuration.to_string());
         let admin_ca = TestCa::new("more test administrators");
@@ -475,7 +477,10 @@ pub fn cluster_entry(name: &str, server: &str, ca: &str, issuer: &str, issuer_ca
 /// Builds a Revocation object.
 pub fn revocation(name: &str, spec: &Value) -> Value {
     json!({
-        "apiVersion": "gatepass.dev/v1alpha1", "kind": "Revocation", "metadata": {"name": name}, "spec": spec,
+        "apiVersion": "gatepass.dev/v1alpha1",
+        "kind": "Revocation",
+        "metadata": {"name": name},
+        "spec": spec,
     })
 }
 
@@ -572,11 +577,17 @@ fn start_etcd(dir: &Path) -> (ManagedProcess, String) {
 /// Writes a kubeconfig that authenticates as `identity`.
 pub fn write_kubeconfig(path: &Path, url: &str, ca: &str, identity: &Identity) {
     let user = json!({
-        "client-certificate-data": base64(&identity.certificate), "client-key-data": base64(&identity.key),
+        "client-certificate-data": base64(&identity.certificate),
+        "client-key-data": base64(&identity.key),
     });
     let kubeconfig = json!({
-        "apiVersion": "v1", "kind": "Config", "current-context": "c",
-        "clusters": [{"name": "c", "cluster": {"server": url, "certificate-authority-data": base64(ca)}}],
+        "apiVersion": "v1",
+        "kind": "Config",
+        "current-context": "c",
+        "clusters": [{
+            "name": "c",
+            "cluster": {"server": url, "certificate-authority-data": base64(ca)},
+        }],
         "users": [{"name": "u", "user": user}],
         "contexts": [{"name": "c", "context": {"cluster": "c", "user": "u"}}],
     });

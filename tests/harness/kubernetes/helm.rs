@@ -39,7 +39,9 @@ impl<'a> Release<'a> {
         let Self { idp, port, .. } = self;
         format!(
             "--set \
-             url=https://{}:{port},idp.issuer={},idp.clientId=gatepass,idp.parameters.prompt=consent,image={ISSUER_IMAGE},service.type=NodePort,service.nodePort={port}",
+             url=https://{}:{port},idp.issuer={},idp.clientId=gatepass,\
+             idp.parameters.prompt=consent,image={ISSUER_IMAGE},\
+             service.type=NodePort,service.nodePort={port}",
             node_address(),
             idp.issuer
         )

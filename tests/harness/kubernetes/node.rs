@@ -220,7 +220,11 @@ impl Node {
         );
         let manifest =
             json!([{"Config": "config.json", "RepoTags": [name], "Layers": ["layer.tar"]}]);
-        let config = json!({"os": "linux", "config": config, "rootfs": {"type": "layers", "diff_ids": [diff_id]}});
+        let config = json!({
+            "os": "linux",
+            "config": config,
+            "rootfs": {"type": "layers", "diff_ids": [diff_id]},
+        });
         write_atomically(&path_of("manifest.json"), &manifest.to_string());
         write_atomically(&path_of("config.json"), &config.to_string());
         tar(

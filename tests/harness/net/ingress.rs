@@ -65,20 +65,36 @@ impl IngressConfig<'_> {
     fn configure_traefik(self, dir: &Path, Ports { port, upstream }: Ports) -> Command {
         let routes = match self.mode {
             Mode::Terminate => json!({
-                "tls": {"stores": {"default": {"defaultCertificate": {"certFile": "public.crt", "keyFile": "public.key"}}}},
+                "tls": {"stores": {"default": {"defaultCertificate": {
+                    "certFile": "public.crt",
+                    "keyFile": "public.key",
+                }}}},
                 "http": {
-                    "routers": {"issuer": {"rule": "Host(`localhost`)", "service": "issuer", "tls": {}}},
-                    "serversTransports": {"issuer": {"serverName": "localhost", "rootCAs": ["backend-ca.crt"]}},
+                    "routers": {"issuer": {
+                        "rule": "Host(`localhost`)",
+                        "service": "issuer",
+                        "tls": {},
+                    }},
+                    "serversTransports": {"issuer": {
+                        "serverName": "localhost",
+                        "rootCAs": ["backend-ca.crt"],
+                    }},
                     "services": {"issuer": {"loadBalancer": {
-                        "servers": [{"url": format!("https://127.0.0.1:{upstream}")}], "serversTransport": "issuer",
+                        "servers": [{"url": format!("https://127.0.0.1:{upstream}")}],
+                        "serversTransport": "issuer",
                     }}},
                 },
             }),
             Mode::Passthrough => json!({"tcp": {
-                "routers": {"issuer": {"rule": "HostSNI(`localhost`)", "service": "issuer", "tls": {"passthrough": true}}},
+                "routers": {"issuer": {
+                    "rule": "HostSNI(`localhost`)",
+                    "service": "issuer",
+                    "tls": {"passthrough": true},
+                }},
                 "serversTransports": {"issuer": {"proxyProtocol": {"version": 2}}},
                 "services": {"issuer": {"loadBalancer": {
-                    "servers": [{"address": format!("127.0.0.1:{upstream}")}], "serversTransport": "issuer",
+                    "servers": [{"address": format!("127.0.0.1:{upstream}")}],
+                    "serversTransport": "issuer",
                 }}},
             }}),
         };

@@ -71,8 +71,10 @@ impl Pkcs11Token {
         self.shell(
             "chmod +x askpass
              pkcs11-tool --module $MODULE --slot-index 0 --init-token --label card --so-pin 135790
-             pkcs11-tool --module $MODULE --token-label card --login --login-type so --so-pin 135790 --init-pin --new-pin $PIN
-             pkcs11-tool --module $MODULE --token-label card --login --pin $PIN --keypairgen --key-type EC:prime256v1 --label work --id 01",
+             pkcs11-tool --module $MODULE --token-label card --login --login-type so \
+               --so-pin 135790 --init-pin --new-pin $PIN
+             pkcs11-tool --module $MODULE --token-label card --login --pin $PIN \
+               --keypairgen --key-type EC:prime256v1 --label work --id 01",
         );
         self.start_daemon("agent", "ssh-agent -d -a $SSH_AUTH_SOCK");
         self.shell("ssh-add -s $MODULE");

@@ -250,9 +250,14 @@ mod tests {
     use super::*;
 
     fn status(conditions: &[(&str, &str, &str, &str)]) -> Status {
-        let conditions = conditions.iter().map(
-            |(kind, status, reason, message)| json!({"type": kind, "status": status, "reason": reason, "message": message}),
-        );
+        let conditions = conditions.iter().map(|(kind, status, reason, message)| {
+            json!({
+                "type": kind,
+                "status": status,
+                "reason": reason,
+                "message": message,
+            })
+        });
         serde_json::from_value(json!({"conditions": conditions.collect::<Value>()})).unwrap()
     }
 
@@ -331,9 +336,10 @@ mod tests {
             AccountReport::Notes(Vec::new()).with_reported(&reported, &status)
         };
         assert_eq!(report("accounts"), AccountReport::Notes(Vec::new()));
-        assert!(
-            matches!(report("renamedAccounts"), AccountReport::Notes(notes) if notes[0].starts_with("Not blocked"))
-        );
+        assert!(matches!(
+            report("renamedAccounts"),
+            AccountReport::Notes(notes) if notes[0].starts_with("Not blocked")
+        ));
         assert_eq!(report("unknown"), AccountReport::Warning(IGNORED_WARNING));
     }
 

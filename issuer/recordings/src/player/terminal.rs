@@ -298,14 +298,22 @@ mod tests {
 
     proptest! {
         #[test]
-        fn only_drawing_sequences_remain(pieces in vec("[\x1b\x1b\\[\\]P?>(;:0-9a-zA-Z\x00-\x1f\x7f-\u{9f}]{0,3}|\x1b\\[\\??[0-9]{0,2}[@-~]", 0..32)) {
+        fn only_drawing_sequences_remain(
+            pieces in vec("[\x1b\x1b\\[\\]P?>(;:0-9a-zA-Z\x00-\x1f\x7f-\u{9f}]{0,3}|\x1b\\[\\??[0-9]{0,2}[@-~]", 0..32),
+        ) {
             static DRAWING_SEQUENCE: std::sync::LazyLock<Regex> = std::sync::LazyLock::new(|| {
                 Regex::new(r"\x1b(\[[0-9;:]*[@A-MPSTXbdfmr]|\[\?(7|25|47|104[79])[hl]|[78DEM]|\([0B])|[\r\x08]").unwrap()
             });
             let (mut terminal, mut text) = (Sanitizer::for_terminal(), Sanitizer::for_text());
             for piece in &pieces {
-                let output = DRAWING_SEQUENCE.replace_all(&terminal.filter(piece), "").into_owned() + &text.filter(piece);
-                prop_assert!(!output.contains(|c| is_control(c) && !"\n\t".contains(c)), "{output:?}");
+                let output = DRAWING_SEQUENCE
+                    .replace_all(&terminal.filter(piece), "")
+                    .into_owned()
+                    + &text.filter(piece);
+                prop_assert!(
+                    !output.contains(|c| is_control(c) && !"\n\t".contains(c)),
+                    "{output:?}"
+                );
             }
         }
     }

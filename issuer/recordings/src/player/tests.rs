@@ -79,14 +79,24 @@ impl Fixture {
     ) -> RecordingId {
         let id = RecordingId::new(started);
         metadata["id"] = id.as_str().into();
-        let header = json!({"version": 2, "width": 80, "height": 24, "timestamp": started, "gatepass": metadata});
+        let header = json!({
+            "version": 2,
+            "width": 80,
+            "height": 24,
+            "timestamp": started,
+            "gatepass": metadata,
+        });
         let mut log = std::fs::File::options()
             .append(true)
             .create(true)
             .open(self.dir.path().join("audit"))
             .unwrap();
         for (number, line) in [&header].into_iter().chain(events).enumerate() {
-            let segment = json!({"recording": id.as_str(), "number": number, "sha256": self.write_segment(&id, number, line)});
+            let segment = json!({
+                "recording": id.as_str(),
+                "number": number,
+                "sha256": self.write_segment(&id, number, line),
+            });
             writeln!(
                 log,
                 "[pod/a] {}",
@@ -216,7 +226,12 @@ async fn filters_by_user_pod_and_time() {
 async fn hostile_recording_sends_no_escape_sequence() {
     let (fixture, payload) = (Fixture::new(), "\x1b]52;c;ZXZpbA==\x07\u{9b}6n\u{202e}");
     let metadata = json!({
-        "username": payload, "remote": payload, "namespace": payload, "pod": payload, "container": payload, "command": [payload],
+        "username": payload,
+        "remote": payload,
+        "namespace": payload,
+        "pod": payload,
+        "container": payload,
+        "command": [payload],
         "sudo": {"role": payload, "reason": payload, "approvedBy": [payload]},
     });
     let mut events =

@@ -195,7 +195,10 @@ fn removes_only_own_files_on_invalid_options() {
     std::os::unix::fs::symlink(&target, &link).unwrap();
     let error = run_init(&link, &["--url", "http://x"]).unwrap_err();
     assert!(
-        matches!(&error, InitError::Options(setting) if setting.key.as_deref() == Some("cluster.url")),
+        matches!(
+            &error,
+            InitError::Options(setting) if setting.key.as_deref() == Some("cluster.url")
+        ),
         "{error}"
     );
     assert_eq!(fs::read_dir(&link).unwrap().count(), 0);

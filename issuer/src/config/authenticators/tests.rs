@@ -59,15 +59,17 @@ fn rejects_sections_that_api_server_would_reject() {
              here",
         ),
         (
-            provider_with_mappings(
-                json!({"username": sub, "extra": [{"key": "tenant", "valueExpression": "claims.t"}]}),
-            ),
+            provider_with_mappings(json!({
+                "username": sub,
+                "extra": [{"key": "tenant", "valueExpression": "claims.t"}],
+            })),
             "[0].claimMappings.extra[0].key: invalid value",
         ),
         (
-            provider_with_mappings(
-                json!({"username": sub, "extra": [{"key": "x.k8s.io/t", "valueExpression": "claims.t"}]}),
-            ),
+            provider_with_mappings(json!({
+                "username": sub,
+                "extra": [{"key": "x.k8s.io/t", "valueExpression": "claims.t"}],
+            })),
             "[0].claimMappings.extra[0].key: invalid value",
         ),
         (
@@ -119,7 +121,10 @@ fn rejects_mismatched_example() {
                 "username": {"expression": "claims.email.split('@')[0]"},
                 "groups": {"expression": "claims.hd == 'example.com' ? ['staff'] : []"},
             },
-            "claimValidationRules": [{"expression": "claims.email_verified == true", "message": "verify your address"}],
+            "claimValidationRules": [{
+                "expression": "claims.email_verified == true",
+                "message": "verify your address",
+            }],
             "examples": [example],
         })
     };

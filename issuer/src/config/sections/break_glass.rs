@@ -187,9 +187,10 @@ mod tests {
             entry(THIS_ISSUER, Some(OTHER_ISSUER), None),
             entry(API_SERVER, None, Some(OTHER_ISSUER)),
         ] {
-            assert!(
-                matches!(entry.verify(THIS_ISSUER), Err(KitError::OtherIssuer { issuer, .. }) if issuer == OTHER_ISSUER)
-            );
+            assert!(matches!(
+                entry.verify(THIS_ISSUER),
+                Err(KitError::OtherIssuer { issuer, .. }) if issuer == OTHER_ISSUER
+            ));
             assert_eq!(
                 verify_kits(&[entry], THIS_ISSUER, true)
                     .unwrap_err()

@@ -382,7 +382,10 @@ mod tests {
         key: &str,
         switched_at: Option<&str>,
     ) -> Result<(Timestamp, Vec<Timestamp>), InvalidSetting> {
-        let section = json!({"agent": {"certificate": "ca.crt", "socket": "s", "key": key}, "switchedAt": switched_at});
+        let section = json!({
+            "agent": {"certificate": "ca.crt", "socket": "s", "key": key},
+            "switchedAt": switched_at,
+        });
         let mut signer: SignerConfig = serde_json::from_value(section).unwrap();
         let sections = [String::new(), key_header("agent a"), key_header("agent b")];
         let sections = sections.map(|header| {

@@ -65,7 +65,11 @@ impl Fixture {
         let mut identities = Identities::default();
         identities.add_file(file.path()).unwrap();
 
-        let section = json!({"storage": "/unused", "recipients": [key.to_public().to_string()], "maxSize": max_size});
+        let section = json!({
+            "storage": "/unused",
+            "recipients": [key.to_public().to_string()],
+            "maxSize": max_size,
+        });
         let section: RecordingSection = serde_json::from_value(section).unwrap();
         let mut settings = section.build(Path::new(""), true).unwrap();
         let store = Arc::new(ThrottledStore::new(

@@ -189,15 +189,27 @@ mod tests {
         #[test]
         fn preserves_text_across_splits(text in any::<String>(), sizes in vec(1..6_usize, 1..8)) {
             let pieces = record_in_pieces(Channel::Stdout, text.as_bytes(), &sizes).into_iter();
-            let pieces = pieces.map(|piece| String::from_utf8(data_of(piece, StdStream::Stdout)).unwrap());
+            let pieces =
+                pieces.map(|piece| String::from_utf8(data_of(piece, StdStream::Stdout)).unwrap());
             prop_assert_eq!(pieces.collect::<String>(), text);
         }
 
         #[test]
-        fn keeps_binary_data_and_its_stream(bytes in vec(any::<u8>(), 0..64), sizes in vec(1..6_usize, 1..8)) {
-            for (channel, stream) in [(Channel::Stdin, StdStream::Stdin), (Channel::Stderr, StdStream::Stderr)] {
+        fn keeps_binary_data_and_its_stream(
+            bytes in vec(any::<u8>(), 0..64),
+            sizes in vec(1..6_usize, 1..8),
+        ) {
+            for (channel, stream) in [
+                (Channel::Stdin, StdStream::Stdin),
+                (Channel::Stderr, StdStream::Stderr),
+            ] {
                 let pieces = record_in_pieces(channel, &bytes, &sizes).into_iter();
-                prop_assert_eq!(&pieces.flat_map(|piece| data_of(piece, stream)).collect::<Vec<_>>(), &bytes);
+                prop_assert_eq!(
+                    &pieces
+                        .flat_map(|piece| data_of(piece, stream))
+                        .collect::<Vec<_>>(),
+                    &bytes
+                );
             }
         }
 

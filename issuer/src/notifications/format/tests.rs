@@ -9,8 +9,17 @@ const REASON: &str = "INC-42 <!channel> & [Approve](https://evil.test)";
 
 fn role_message(changes: Value) -> Message {
     let mut request = json!({
-        "id": "k7qf2m5x", "user": "alice@example.com", "session": "s", "role": "admin", "reason": REASON, "seconds": 1800,
-        "state": "waiting", "asked": "2026-09-21T14:13:20Z", "approvers": ["oncall", "sre"], "needed": 1, "approvedBy": [],
+        "id": "k7qf2m5x",
+        "user": "alice@example.com",
+        "session": "s",
+        "role": "admin",
+        "reason": REASON,
+        "seconds": 1800,
+        "state": "waiting",
+        "asked": "2026-09-21T14:13:20Z",
+        "approvers": ["oncall", "sre"],
+        "needed": 1,
+        "approvedBy": [],
         "hasPage": true,
     });
     for (name, value) in changes.as_object().unwrap() {
@@ -57,7 +66,12 @@ async fn slack_shows_request() {
 
 #[tokio::test]
 async fn slack_shows_decisions() {
-    let granted = json!({"state": "granted", "reason": "INC-42", "approvedBy": ["bob"], "until": "2026-09-21T14:43:20Z"});
+    let granted = json!({
+        "state": "granted",
+        "reason": "INC-42",
+        "approvedBy": ["bob"],
+        "until": "2026-09-21T14:43:20Z",
+    });
     assert_snapshot!(slack_text(&role_message(granted)), @r"
     *Role granted*
     User: `alice@example.com`
@@ -135,9 +149,18 @@ async fn json_has_unmodified_values() {
         "timestamp": "2026-09-21T14:13:20Z",
         "data": {
             "cluster": {"id": "prod-1", "name": "prod", "url": "https://gatepass.test:8443"},
-            "user": "alice@example.com", "request": "k7qf2m5x", "role": "admin", "reason": REASON, "seconds": 1800,
-            "approvers": ["oncall", "sre"], "approvalsNeeded": 1, "approvedBy": [], "deniedBy": null, "until": null,
-            "approveCommand": "kubectl gatepass approve k7qf2m5x", "approveUrl": "https://gatepass.test:8443/v1/approve/k7qf2m5x",
+            "user": "alice@example.com",
+            "request": "k7qf2m5x",
+            "role": "admin",
+            "reason": REASON,
+            "seconds": 1800,
+            "approvers": ["oncall", "sre"],
+            "approvalsNeeded": 1,
+            "approvedBy": [],
+            "deniedBy": null,
+            "until": null,
+            "approveCommand": "kubectl gatepass approve k7qf2m5x",
+            "approveUrl": "https://gatepass.test:8443/v1/approve/k7qf2m5x",
         },
     });
     assert_eq!(

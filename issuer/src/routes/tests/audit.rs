@@ -11,9 +11,19 @@ const CREDENTIAL_ID: &str =
 
 fn event(user: &str, groups: &[&str]) -> Value {
     json!({
-        "level": "Metadata", "auditID": "0a1b", "stage": "ResponseComplete", "requestURI": "/api", "verb": "get",
-        "user": {"username": user, "groups": groups, "extra": {"authentication.kubernetes.io/credential-id": [CREDENTIAL_ID]}},
-        "sourceIPs": ["192.0.2.7"], "userAgent": "kubectl", "requestReceivedTimestamp": "2026-09-21T14:13:20.123456Z",
+        "level": "Metadata",
+        "auditID": "0a1b",
+        "stage": "ResponseComplete",
+        "requestURI": "/api",
+        "verb": "get",
+        "user": {
+            "username": user,
+            "groups": groups,
+            "extra": {"authentication.kubernetes.io/credential-id": [CREDENTIAL_ID]},
+        },
+        "sourceIPs": ["192.0.2.7"],
+        "userAgent": "kubectl",
+        "requestReceivedTimestamp": "2026-09-21T14:13:20.123456Z",
     })
 }
 

@@ -13,11 +13,20 @@ const CREDENTIAL_ID: &str =
 
 fn review() -> Value {
     json!({
-        "kind": "SubjectAccessReview", "apiVersion": "authorization.k8s.io/v1", "metadata": {},
+        "kind": "SubjectAccessReview",
+        "apiVersion": "authorization.k8s.io/v1",
+        "metadata": {},
         "spec": {
-            "resourceAttributes": {"namespace": "default", "verb": "list", "version": "v1", "resource": "pods"},
-            "user": "mallory", "groups": ["dev", "system:authenticated"],
-            "extra": {"authentication.kubernetes.io/credential-id": [CREDENTIAL_ID]}, "uid": "u-1",
+            "resourceAttributes": {
+                "namespace": "default",
+                "verb": "list",
+                "version": "v1",
+                "resource": "pods",
+            },
+            "user": "mallory",
+            "groups": ["dev", "system:authenticated"],
+            "extra": {"authentication.kubernetes.io/credential-id": [CREDENTIAL_ID]},
+            "uid": "u-1",
         },
         "status": {"allowed": false},
     })
@@ -82,7 +91,9 @@ async fn denial_includes_escaped_reason() {
         assert_eq!(
             response.body["status"],
             json!({
-                "allowed": false, "denied": true, "reason": "Gatepass: access was revoked: stolen\\u{202e}",
+                "allowed": false,
+                "denied": true,
+                "reason": "Gatepass: access was revoked: stolen\\u{202e}",
             })
         );
     }

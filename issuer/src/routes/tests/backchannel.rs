@@ -15,7 +15,13 @@ const EVENT: &str = "http://schemas.openid.net/event/backchannel-logout";
 
 fn claims() -> Value {
     json!({
-        "iss": ISSUER, "aud": CLIENT, "sub": "subject-1", "iat": NOW, "exp": NOW.add_seconds(120), "jti": "j-1", "sid": "s-1",
+        "iss": ISSUER,
+        "aud": CLIENT,
+        "sub": "subject-1",
+        "iat": NOW,
+        "exp": NOW.add_seconds(120),
+        "jti": "j-1",
+        "sid": "s-1",
         "events": {EVENT: {}},
     })
 }

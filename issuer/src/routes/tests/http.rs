@@ -258,12 +258,20 @@ async fn discovery_matches_documented_format() {
     let outcome = Outcome::read(response).await;
     assert_eq!(outcome.status, StatusCode::OK);
     let expected = json!({
-        "clusterId": issuer.cluster_id(), "name": "demo", "url": URL, "serverTime": "2026-09-21T14:13:20Z",
+        "clusterId": issuer.cluster_id(),
+        "name": "demo",
+        "url": URL,
+        "serverTime": "2026-09-21T14:13:20Z",
         "identityProviders": [{
-            "issuer": ISSUER, "clientId": CLIENT, "scopes": ["openid", "offline_access", "profile"], "flows": ["browser"],
-            "binding": "required", "maxTokenAgeSeconds": 600,
+            "issuer": ISSUER,
+            "clientId": CLIENT,
+            "scopes": ["openid", "offline_access", "profile"],
+            "flows": ["browser"],
+            "binding": "required",
+            "maxTokenAgeSeconds": 600,
         }],
-        "certificate": {"maxTtlSeconds": 600}, "session": {"maxSeconds": 43200},
+        "certificate": {"maxTtlSeconds": 600},
+        "session": {"maxSeconds": 43200},
     });
     assert_eq!(outcome.body, expected);
 }

@@ -91,7 +91,11 @@ impl TestUser<'_> {
         let terms: Terms = serde_json::from_value(terms_json.clone()).unwrap();
         let nonce = digest(&SHA256, terms.preimage(self.issuer.cluster_id()).as_bytes());
         let mut claims = self.session.claims.clone();
-        let login_claims = json!({"nonce": BASE64URL_NOPAD.encode(nonce.as_ref()), "acr": "phr", "auth_time": claims["iat"]});
+        let login_claims = json!({
+            "nonce": BASE64URL_NOPAD.encode(nonce.as_ref()),
+            "acr": "phr",
+            "auth_time": claims["iat"],
+        });
         merge(&mut claims, &login_claims);
         merge(&mut claims, &self.step_up_claims);
         claims
@@ -416,7 +420,13 @@ async fn approval_is_bound_to_displayed_terms() {
     let issuer = issuer();
     let (mut alice, mut bob) = alice_and_bob(&issuer);
     let approve = json!({"approve": alice.request_role("admin").await});
-    let changed_terms = json!({"user": "idp:carol", "session": "a-b", "role": "debug", "reason": "INC-1", "seconds": 60});
+    let changed_terms = json!({
+        "user": "idp:carol",
+        "session": "a-b",
+        "role": "debug",
+        "reason": "INC-1",
+        "seconds": 60,
+    });
     for (name, value) in changed_terms.as_object().unwrap() {
         let mut terms = bob.send_action(&approve).await.body;
         terms[name] = value.clone();
@@ -602,7 +612,13 @@ async fn ignores_tampered_or_copied_object() {
     copy["metadata"]["name"] = "aaaaaaaa".into();
     issuer.api_server.state().insert("aaaaaaaa", copy);
     bob.approve("aaaaaaaa").await.assert_denied(Error::NotFound);
-    let forged_approval = json!({"user": "idp:bob", "uid": "", "groups": ["oncall"], "session": "a-b", "loginTime": NOW});
+    let forged_approval = json!({
+        "user": "idp:bob",
+        "uid": "",
+        "groups": ["oncall"],
+        "session": "a-b",
+        "loginTime": NOW,
+    });
     merge(
         &mut object["spec"],
         &json!({"until": NOW.add_seconds(600), "approvals": [forged_approval]}),

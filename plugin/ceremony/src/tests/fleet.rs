@@ -62,7 +62,8 @@ fn certificate_is_valid_only_at_listed_gateways() {
 fn list_has_a_stable_encoding() {
     let (kit, shares) = generate_fleet_kit();
     let request = grant(&kit, &shares, &["https://b", "https://a", "https://b"]).request;
-    let extension = b"\x30\x28\x06\x09\x2b\x06\x01\x04\x01\x81\xfd\x59\x02\x01\x01\xff\x04\x18\x30\x16\x0c\x09https://a\x0c\x09https://b";
+    let extension = b"\x30\x28\x06\x09\x2b\x06\x01\x04\x01\x81\xfd\x59\x02\x01\x01\xff\
+                      \x04\x18\x30\x16\x0c\x09https://a\x0c\x09https://b";
     assert!(request.message(&kit).unwrap().ends_with(extension));
     assert!(String::from(request).contains(r#""issuers":["https://a","https://b"]"#));
 }

@@ -268,7 +268,12 @@ mod tests {
     }
 
     fn device_code_json() -> serde_json::Value {
-        json!({"device_code": "d", "user_code": "u", "verification_uri": "https://idp/device", "expires_in": 600})
+        json!({
+            "device_code": "d",
+            "user_code": "u",
+            "verification_uri": "https://idp/device",
+            "expires_in": 600,
+        })
     }
 
     #[test]

@@ -19,7 +19,14 @@ pub(super) fn idp() -> PinnedIdp {
 
 /// The result of a refresh whose ID token has the default claims, with `overrides` applied.
 fn refresh_with_claims(overrides: Value) -> CheckedTokens {
-    let mut claims = json!({"iss": "https://idp", "aud": "k", "sub": "s", "iat": 1000, "exp": 1060, "nonce": "n"});
+    let mut claims = json!({
+        "iss": "https://idp",
+        "aud": "k",
+        "sub": "s",
+        "iat": 1000,
+        "exp": 1060,
+        "nonce": "n",
+    });
     for (name, value) in overrides.as_object().unwrap() {
         claims[name] = value.clone();
     }
@@ -30,7 +37,12 @@ fn refresh_with_claims(overrides: Value) -> CheckedTokens {
         encode(&claims),
         BASE64URL_NOPAD.encode(b"sig")
     );
-    let response = json!({"access_token": "a", "token_type": "Bearer", "refresh_token": "ROTATED", "id_token": id_token});
+    let response = json!({
+        "access_token": "a",
+        "token_type": "Bearer",
+        "refresh_token": "ROTATED",
+        "id_token": id_token,
+    });
     check_token_response(&idp(), &serde_json::from_value(response).unwrap(), "n")
 }
 
@@ -102,8 +114,13 @@ async fn discover(members: Value) -> Result<Provider, OidcError> {
 #[tokio::test]
 async fn ignores_malformed_unused_metadata() {
     let members = json!({
-        "jwks_uri": "https://127.0.0.1:1", "userinfo_endpoint": "/userinfo", "op_policy_uri": "", "scopes_supported": "openid",
-        "claims_parameter_supported": "false", "revocation_endpoint": false, "authorization_response_iss_parameter_supported": "true",
+        "jwks_uri": "https://127.0.0.1:1",
+        "userinfo_endpoint": "/userinfo",
+        "op_policy_uri": "",
+        "scopes_supported": "openid",
+        "claims_parameter_supported": "false",
+        "revocation_endpoint": false,
+        "authorization_response_iss_parameter_supported": "true",
     });
     let metadata = discover(members).await.unwrap().metadata;
     assert!(metadata.authorization_response_iss_parameter_supported);
@@ -144,8 +161,10 @@ fn tolerates_missing_nonce_or_extra_audience() {
 /// 9207).
 pub(super) fn provider(idp: PinnedIdp, sends_iss: bool) -> Provider {
     let metadata = json!({
-        "issuer": "https://idp", "authorization_endpoint": "https://idp/auth", "token_endpoint": "https://idp/token",
-        "authorization_response_iss_parameter_supported": sends_iss
+        "issuer": "https://idp",
+        "authorization_endpoint": "https://idp/auth",
+        "token_endpoint": "https://idp/token",
+        "authorization_response_iss_parameter_supported": sends_iss,
     });
     let metadata = serde_json::from_value(metadata).unwrap();
     Provider::new(&idp, http::client(Trust::only(None)).unwrap(), metadata).unwrap()

@@ -163,7 +163,12 @@ impl State {
     fn device_code(&mut self, body: &[u8]) -> Value {
         let mut form: HashMap<_, _> = form_urlencoded::parse(body).into_owned().collect();
         self.nonce = form.remove("nonce");
-        json!({"device_code": "d", "user_code": "u", "verification_uri": self.url, "expires_in": 600})
+        json!({
+            "device_code": "d",
+            "user_code": "u",
+            "verification_uri": self.url,
+            "expires_in": 600,
+        })
     }
 
     fn tokens(&mut self) -> Value {

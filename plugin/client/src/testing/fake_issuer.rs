@@ -182,8 +182,13 @@ pub fn fake_server(responses: Vec<(u16, Value)>) -> FakeServer {
 /// An error response with a problem document.
 pub fn problem(status: u16, code: &str, server_time: &str) -> (u16, Value) {
     let body = json!({
-        "type": format!("urn:gatepass:problem:{code}"), "title": "t", "status": status, "code": code, "detail": "d",
-        "requestId": "r", "serverTime": server_time,
+        "type": format!("urn:gatepass:problem:{code}"),
+        "title": "t",
+        "status": status,
+        "code": code,
+        "detail": "d",
+        "requestId": "r",
+        "serverTime": server_time,
     });
     (status, body)
 }

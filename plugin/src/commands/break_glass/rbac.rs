@@ -237,7 +237,12 @@ mod tests {
 
     #[test]
     fn matches_only_exact_group_subject() {
-        let binding = |kind, name| json!({"subjects": [{"kind": "User", "name": "x"}, {"kind": kind, "name": name}]});
+        let binding = |kind, name| {
+            json!({"subjects": [
+                {"kind": "User", "name": "x"},
+                {"kind": kind, "name": name},
+            ]})
+        };
         assert!(binds_group(&binding("Group", GROUP)));
         assert!(!binds_group(&binding("User", GROUP)));
         assert!(!binds_group(&binding("Group", "gatepass:break-glas")));

@@ -94,9 +94,18 @@ fn issuer_and_args(runs: usize, change: impl Fn(&mut Value)) -> (FakeServer, Set
 /// The kubeconfig of a kubelogin user.
 fn kubelogin_config() -> Value {
     json!({
-        "apiVersion": "v1", "kind": "Config", "current-context": "prod", "of-another-tool": ["yes", 1.5],
-        "clusters": [{"name": "prod", "cluster": {"server": "https://old", "certificate-authority": "ca.crt"}}],
-        "contexts": [{"name": "prod", "context": {"cluster": "prod", "user": "oidc", "namespace": "web"}}],
+        "apiVersion": "v1",
+        "kind": "Config",
+        "current-context": "prod",
+        "of-another-tool": ["yes", 1.5],
+        "clusters": [{
+            "name": "prod",
+            "cluster": {"server": "https://old", "certificate-authority": "ca.crt"},
+        }],
+        "contexts": [{
+            "name": "prod",
+            "context": {"cluster": "prod", "user": "oidc", "namespace": "web"},
+        }],
         "users": [{"name": "oidc", "user": {"exec": {"command": "kubelogin", "env": null}}}],
     })
 }
@@ -510,7 +519,10 @@ async fn keeps_customized_user_entry() {
         let (issuer, command) = issuer_and_args(2, |_| {});
         let machine = Machine::new(&issuer);
         let mut before = kubelogin_config();
-        let mut exec = json!({"command": "kubectl-gatepass", "args": ["get-credential", "--issuer", issuer.url]});
+        let mut exec = json!({
+            "command": "kubectl-gatepass",
+            "args": ["get-credential", "--issuer", issuer.url],
+        });
         exec[key] = value;
         before["users"][0] = json!({"name": "gatepass-prod-gatepass", "user": {"exec": exec}});
         before["contexts"][0]["context"]["user"] = "gatepass-prod-gatepass".into();
@@ -539,7 +551,10 @@ fn enable_gateway(info: &mut Value) {
 
 /// The kubeconfig that earlier versions wrote, with one user for all clusters.
 fn legacy_kubeconfig(issuer: &str) -> Value {
-    let cluster = json!({"server": issuer, "extensions": [{"name": EXTENSION, "extension": {"issuer": issuer}}]});
+    let cluster = json!({
+        "server": issuer,
+        "extensions": [{"name": EXTENSION, "extension": {"issuer": issuer}}],
+    });
     gatepass_api::kubeconfig::entries("prod", &cluster, "kubectl-gatepass")
 }
 
@@ -631,7 +646,10 @@ fn accepts_every_format_kubectl_reads() {
         kubeconfig.files[0].prepare().unwrap().write().unwrap();
         let after: Vec<Value> =
             serde_saphyr::from_multiple(&fs::read_to_string(&path).unwrap()).unwrap();
-        let first_cluster = json!({"name": "a", "cluster": {"server": "https://a", "insecure-skip-tls-verify": true}});
+        let first_cluster = json!({
+            "name": "a",
+            "cluster": {"server": "https://a", "insecure-skip-tls-verify": true},
+        });
         let expected =
             json!({"kind": "Config", "clusters": [first_cluster, {"name": "b", "cluster": {}}]});
         assert_eq!(after[0], expected, "{}", String::from_utf8_lossy(&content));
@@ -927,7 +945,13 @@ async fn allowlists_absolute_plugin_path() {
     std::os::unix::fs::symlink(std::env::current_exe().unwrap(), &link).unwrap();
     machine.path_variable = machine.dir.path().to_str().unwrap().into();
     // One document for each version of kubectl.
-    let kuberc_with = |entry: Value| json!({"credentialPluginPolicy": "Allowlist", "credentialPluginAllowlist": [entry], "aliases": []});
+    let kuberc_with = |entry: Value| {
+        json!({
+            "credentialPluginPolicy": "Allowlist",
+            "credentialPluginAllowlist": [entry],
+            "aliases": [],
+        })
+    };
     let kuberc = [
         kuberc_with(json!({"command": "aws"})),
         kuberc_with(json!({"name": "aws"})),

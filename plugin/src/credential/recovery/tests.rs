@@ -63,7 +63,10 @@ impl Client {
         ctx.save_session(&session, "session");
         ctx.save_credential(&credential.with_origin(Origin::Login(&session.fingerprint()), None));
 
-        let entry = json!({"server": cluster.url, "certificate-authority-data": BASE64.encode(cluster.ca.as_bytes())});
+        let entry = json!({
+            "server": cluster.url,
+            "certificate-authority-data": BASE64.encode(cluster.ca.as_bytes()),
+        });
         Self {
             home,
             issuer,

@@ -45,11 +45,15 @@ impl<'a> ControlPlane<'a> {
         }
         // The host has no default route, so kubeadm cannot find its address.
         let node = json!({
-            "apiVersion": "kubeadm.k8s.io/v1beta4", "kind": "InitConfiguration",
-            "localAPIEndpoint": {"advertiseAddress": "192.0.2.3"}, "nodeRegistration": {"name": "node", "criSocket": "unix:///none"},
+            "apiVersion": "kubeadm.k8s.io/v1beta4",
+            "kind": "InitConfiguration",
+            "localAPIEndpoint": {"advertiseAddress": "192.0.2.3"},
+            "nodeRegistration": {"name": "node", "criSocket": "unix:///none"},
         });
         let cluster = json!({
-            "apiVersion": "kubeadm.k8s.io/v1beta4", "kind": "ClusterConfiguration", "controlPlaneEndpoint": format!("{API_SERVER_HOST}:6443"),
+            "apiVersion": "kubeadm.k8s.io/v1beta4",
+            "kind": "ClusterConfiguration",
+            "controlPlaneEndpoint": format!("{API_SERVER_HOST}:6443"),
             "kubernetesVersion": plane.shell("kubeadm version -o short").trim(),
         });
         fs::write(
@@ -80,10 +84,12 @@ impl<'a> ControlPlane<'a> {
         // would create.
         plane.shell(
             r#"kubeadm init phase upload-config kubeadm --config init.yaml
-            echo '{"apiVersion": "v1", "kind": "Node", "metadata": {"name": "node"}}' | kubectl create -f -
+            echo '{"apiVersion": "v1", "kind": "Node", "metadata": {"name": "node"}}' |
+              kubectl create -f -
             kubectl annotate node node kubeadm.alpha.kubernetes.io/cri-socket=unix:///none
             kubectl patch --local -o json -f /etc/kubernetes/manifests/kube-apiserver.yaml \
-              -p '{"metadata": {"annotations": {"kubernetes.io/config.mirror": "1"}}, "spec": {"nodeName": "node"}}' | kubectl create -f -
+              -p '{"metadata": {"annotations": {"kubernetes.io/config.mirror": "1"}},
+                   "spec": {"nodeName": "node"}}' | kubectl create -f -
             kubectl wait clusterrole/view --for='jsonpath={.rules[0].verbs[0]}' --timeout=180s"#,
         );
         let shipped =

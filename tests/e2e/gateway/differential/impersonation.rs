@@ -187,12 +187,20 @@ fn create_roles(world: &World) -> Vec<&'static str> {
     for role in roles {
         let user = role["user"].as_str().expect("a name").to_owned();
         items.push(json!({
-            "apiVersion": version, "kind": "ClusterRole", "metadata": {"name": user}, "rules": role["rules"],
+            "apiVersion": version,
+            "kind": "ClusterRole",
+            "metadata": {"name": user},
+            "rules": role["rules"],
         }));
         items.push(json!({
-            "apiVersion": version, "kind": role["binding"].as_str().unwrap_or("ClusterRoleBinding"),
+            "apiVersion": version,
+            "kind": role["binding"].as_str().unwrap_or("ClusterRoleBinding"),
             "metadata": {"name": user, "namespace": "compared"},
-            "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": user},
+            "roleRef": {
+                "apiGroup": "rbac.authorization.k8s.io",
+                "kind": "ClusterRole",
+                "name": user,
+            },
             "subjects": [{"kind": "User", "name": user}],
         }));
         users.push(&*user.leak());

@@ -119,7 +119,9 @@ fn parses_and_may_forward_each_request_as_the_api_server_audits_it() {
 
 fn audited_world() -> World {
     let policy = json!({
-        "apiVersion": "audit.k8s.io/v1", "kind": "Policy", "omitStages": ["RequestReceived", "ResponseStarted"],
+        "apiVersion": "audit.k8s.io/v1",
+        "kind": "Policy",
+        "omitStages": ["RequestReceived", "ResponseStarted"],
         "rules": [{"level": "Metadata", "userGroups": ["system:serviceaccounts"]}],
     });
     let policy_dir = DIRS.dir("audit-policy");

@@ -191,11 +191,20 @@ fn agent_sidecar_recovers_without_restart() {
             json!({"accessModes": modes, "resources": {"requests": size}}),
         ),
     ] {
-        release.node.apply(&json!({"apiVersion": "v1", "kind": kind, "metadata": {"name": "hsm", "namespace": "sidecar"}, "spec": spec}));
+        release.node.apply(&json!({
+            "apiVersion": "v1",
+            "kind": kind,
+            "metadata": {"name": "hsm", "namespace": "sidecar"},
+            "spec": spec,
+        }));
     }
     let agent = json!({
-        "image": "hsm-agent:1", "module": SOFTHSM, "pinSecret": "hsm-pin", "env": [{"name": "SOFTHSM2_CONF", "value": "/hsm/pod.conf"}],
-        "volumes": [{"name": "hsm", "persistentVolumeClaim": {"claimName": "hsm"}}], "volumeMounts": [{"name": "hsm", "mountPath": "/hsm"}],
+        "image": "hsm-agent:1",
+        "module": SOFTHSM,
+        "pinSecret": "hsm-pin",
+        "env": [{"name": "SOFTHSM2_CONF", "value": "/hsm/pod.conf"}],
+        "volumes": [{"name": "hsm", "persistentVolumeClaim": {"claimName": "hsm"}}],
+        "volumeMounts": [{"name": "hsm", "mountPath": "/hsm"}],
     });
     release.kubectl("create secret generic hsm-pin --from-literal=pin=000000");
     release.helm(

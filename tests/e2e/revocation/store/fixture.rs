@@ -41,7 +41,10 @@ fn output_text(out: &Output) -> String {
 
 pub(super) fn try_apply(cluster: &Cluster, name: &str, spec: &Value) -> Output {
     let object = json!({
-        "apiVersion": "gatepass.dev/v1alpha1", "kind": "Revocation", "metadata": {"name": name}, "spec": spec,
+        "apiVersion": "gatepass.dev/v1alpha1",
+        "kind": "Revocation",
+        "metadata": {"name": name},
+        "spec": spec,
     });
     let file = cluster
         .admin_kubeconfig()
@@ -177,11 +180,20 @@ impl Webhook {
         credential_id: &str,
     ) -> HttpResponse {
         let review = json!({
-            "apiVersion": "authorization.k8s.io/v1", "kind": "SubjectAccessReview", "metadata": {},
+            "apiVersion": "authorization.k8s.io/v1",
+            "kind": "SubjectAccessReview",
+            "metadata": {},
             "spec": {
-                "user": user, "uid": uid, "groups": [group, "system:authenticated"],
+                "user": user,
+                "uid": uid,
+                "groups": [group, "system:authenticated"],
                 "extra": {"authentication.kubernetes.io/credential-id": [credential_id]},
-                "resourceAttributes": {"namespace": "default", "verb": "list", "version": "v1", "resource": "pods"},
+                "resourceAttributes": {
+                    "namespace": "default",
+                    "verb": "list",
+                    "version": "v1",
+                    "resource": "pods",
+                },
             },
             "status": {"allowed": false},
         });

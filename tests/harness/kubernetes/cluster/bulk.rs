@@ -65,8 +65,17 @@ impl Cluster {
 
 fn pod(name: &str, annotation_size: usize) -> Value {
     json!({
-        "apiVersion": "v1", "kind": "Pod",
-        "metadata": {"name": name, "namespace": "default", "annotations": {"a": "x".repeat(annotation_size)}},
-        "spec": {"schedulerName": "nobody", "automountServiceAccountToken": false, "containers": [{"name": "c", "image": "i"}]},
+        "apiVersion": "v1",
+        "kind": "Pod",
+        "metadata": {
+            "name": name,
+            "namespace": "default",
+            "annotations": {"a": "x".repeat(annotation_size)},
+        },
+        "spec": {
+            "schedulerName": "nobody",
+            "automountServiceAccountToken": false,
+            "containers": [{"name": "c", "image": "i"}],
+        },
     })
 }

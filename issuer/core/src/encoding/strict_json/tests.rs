@@ -62,14 +62,22 @@ proptest! {
     #[test]
     fn accepted_bytes_match_serde_json(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
         if let Ok(members) = parse_object(&bytes) {
-            prop_assert_eq!(serde_json::from_slice::<Value>(&bytes).unwrap(), Value::Object(members));
+            prop_assert_eq!(
+                serde_json::from_slice::<Value>(&bytes).unwrap(),
+                Value::Object(members)
+            );
         }
     }
 
     #[test]
-    fn accepted_json_like_text_matches_serde_json(text in r#"\{("[ab\\u]{0,2}":[\[\]{}0-9a",]{0,9},?){0,3}\}"#) {
+    fn accepted_json_like_text_matches_serde_json(
+        text in r#"\{("[ab\\u]{0,2}":[\[\]{}0-9a",]{0,9},?){0,3}\}"#,
+    ) {
         if let Ok(members) = parse_object(text.as_bytes()) {
-            prop_assert_eq!(serde_json::from_str::<Value>(&text).unwrap(), Value::Object(members));
+            prop_assert_eq!(
+                serde_json::from_str::<Value>(&text).unwrap(),
+                Value::Object(members)
+            );
         }
     }
 }

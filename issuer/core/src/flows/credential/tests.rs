@@ -109,8 +109,14 @@ fn certificate_params(
 pub(super) const CONTEXT_OID: &[u64] = &[1, 3, 6, 1, 4, 1, 32473, 1];
 
 pub(super) fn context_json(scope: serde_json::Value) -> String {
-    json!({"provider": "https://idp.test", "bound": true, "isWorkload": false, "extra": {}, "lent": scope})
-        .to_string()
+    json!({
+        "provider": "https://idp.test",
+        "bound": true,
+        "isWorkload": false,
+        "extra": {},
+        "lent": scope,
+    })
+    .to_string()
 }
 
 fn unscoped_token(fixture: &Fixture) -> String {
@@ -342,7 +348,14 @@ fn mac_token(cluster: &Cluster) -> String {
         NOW.add_seconds(600),
     );
     let claims = json!({
-        "provider": "", "username": "deploy", "uid": "", "groups": ["dev"], "marker": marker, "credentialId": "", "bound": true, "key": "old",
+        "provider": "",
+        "username": "deploy",
+        "uid": "",
+        "groups": ["dev"],
+        "marker": marker,
+        "credentialId": "",
+        "bound": true,
+        "key": "old",
     });
     cluster.encode_with_mac(MacDomain::GatewayToken, &claims)
 }

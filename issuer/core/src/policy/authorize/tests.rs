@@ -207,7 +207,11 @@ fn only_credential_id_revokes_break_glass() {
 fn ignores_role_group_only_in_gateway_requests() {
     let parsed_groups = |extra| {
         let spec = serde_json::json!({"groups": ["gatepass:sudo:admin"], "extra": extra});
-        let review = serde_json::json!({"apiVersion": "authorization.k8s.io/v1", "kind": "SubjectAccessReview", "spec": spec});
+        let review = serde_json::json!({
+            "apiVersion": "authorization.k8s.io/v1",
+            "kind": "SubjectAccessReview",
+            "spec": spec,
+        });
         SubjectAccessReview::parse(review.to_string().as_bytes())
             .unwrap()
             .user_info()

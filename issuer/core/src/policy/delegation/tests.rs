@@ -245,11 +245,21 @@ fn access_review_matches_delegation_scope() {
         (review("*", "pods", "shop"), false),
         (review("get", "*", "shop"), false),
         (
-            json!({"resourceAttributes": {"verb": "get", "group": "management.cattle.io", "resource": "tokens", "namespace": "shop"}}),
+            json!({"resourceAttributes": {
+                "verb": "get",
+                "group": "management.cattle.io",
+                "resource": "tokens",
+                "namespace": "shop",
+            }}),
             false,
         ),
         (
-            json!({"resourceAttributes": {"verb": "get", "resource": "pods", "subresource": "exec", "namespace": "shop"}}),
+            json!({"resourceAttributes": {
+                "verb": "get",
+                "resource": "pods",
+                "subresource": "exec",
+                "namespace": "shop",
+            }}),
             false,
         ),
         (

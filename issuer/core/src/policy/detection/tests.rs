@@ -62,18 +62,27 @@ fn rules() -> DetectionRules {
 /// An event as kube-apiserver 1.36 writes it in a list.
 fn event(user: &str, groups: &[&str], credential_id: &str) -> Value {
     json!({
-        "level": "Metadata", "auditID": "0a1b", "stage": "ResponseComplete",
-        "requestURI": "/api/v1/namespaces/default/pods?limit=500", "verb": "list",
+        "level": "Metadata",
+        "auditID": "0a1b",
+        "stage": "ResponseComplete",
+        "requestURI": "/api/v1/namespaces/default/pods?limit=500",
+        "verb": "list",
         "user": {
-            "username": user, "uid": "u1", "groups": groups,
+            "username": user,
+            "uid": "u1",
+            "groups": groups,
             "extra": {"authentication.kubernetes.io/credential-id": [credential_id]},
         },
-        "sourceIPs": ["192.0.2.7"], "userAgent": "kubectl/v1.36.2 (linux/amd64)",
+        "sourceIPs": ["192.0.2.7"],
+        "userAgent": "kubectl/v1.36.2 (linux/amd64)",
         "objectRef": {"resource": "pods", "namespace": "default", "apiVersion": "v1"},
         "responseStatus": {"metadata": {}, "code": 200},
         "requestReceivedTimestamp": "2026-09-21T14:13:20.123456Z",
         "stageTimestamp": "2026-09-21T14:13:20.125000Z",
-        "annotations": {"authorization.k8s.io/decision": "allow", "authorization.k8s.io/reason": ""},
+        "annotations": {
+            "authorization.k8s.io/decision": "allow",
+            "authorization.k8s.io/reason": "",
+        },
     })
 }
 
@@ -101,7 +110,12 @@ fn revocations() -> RevocationCache {
 }
 
 fn analyze_event(event: &Value, rules: &DetectionRules) -> Option<(Option<String>, Vec<Finding>)> {
-    let text = json!({"kind": "EventList", "apiVersion": "audit.k8s.io/v1", "metadata": {}, "items": [event]});
+    let text = json!({
+        "kind": "EventList",
+        "apiVersion": "audit.k8s.io/v1",
+        "metadata": {},
+        "items": [event],
+    });
     let text = text.to_string();
     let context = DetectionContext {
         rules,
@@ -588,22 +602,45 @@ fn analyze_list(text: &str) {
 proptest! {
     #[test]
     fn arbitrary_json_does_not_panic(items in prop::collection::vec(any_json(), 0..4)) {
-        analyze_list(&json!({"kind": "EventList", "apiVersion": "audit.k8s.io/v1", "items": items}).to_string());
+        analyze_list(&json!({
+            "kind": "EventList",
+            "apiVersion": "audit.k8s.io/v1",
+            "items": items,
+        }).to_string());
     }
 
     #[test]
-    fn arbitrary_users_do_not_panic(user in any_json(), groups in any_json(), id in any_json(), time in any_json()) {
+    fn arbitrary_users_do_not_panic(
+        user in any_json(),
+        groups in any_json(),
+        id in any_json(),
+        time in any_json(),
+    ) {
         let mut event = event("", &[], CREDENTIAL_ID);
         event["user"]["username"] = user;
         event["user"]["groups"] = groups;
         event["user"]["extra"][EXTRA_CREDENTIAL_ID] = json!([id, CREDENTIAL_ID]);
         event["requestReceivedTimestamp"] = time;
-        analyze_list(&json!({"kind": "EventList", "apiVersion": "audit.k8s.io/v1", "items": [event]}).to_string());
+        analyze_list(
+            &json!({
+                "kind": "EventList",
+                "apiVersion": "audit.k8s.io/v1",
+                "items": [event],
+            })
+            .to_string(),
+        );
     }
 
     #[test]
-    fn arbitrary_bytes_do_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..200), offset in 0_usize..900) {
-        let text = json!({"kind": "EventList", "apiVersion": "audit.k8s.io/v1", "items": [event("a", &["b"], CREDENTIAL_ID)]});
+    fn arbitrary_bytes_do_not_panic(
+        bytes in prop::collection::vec(any::<u8>(), 0..200),
+        offset in 0_usize..900,
+    ) {
+        let text = json!({
+            "kind": "EventList",
+            "apiVersion": "audit.k8s.io/v1",
+            "items": [event("a", &["b"], CREDENTIAL_ID)],
+        });
         let mut text = text.to_string().into_bytes();
         let offset = offset.min(text.len());
         text.splice(offset..offset, bytes);
@@ -614,7 +651,12 @@ proptest! {
 #[test]
 fn splits_only_top_level_items_into_events() {
     let events = json!([{"requestURI": "/\"]},{\\", "items": [1]}, {}]);
-    let list = json!({"kind": "EventList", "apiVersion": "audit.k8s.io/v1", "items": events, "other": [1]});
+    let list = json!({
+        "kind": "EventList",
+        "apiVersion": "audit.k8s.io/v1",
+        "items": events,
+        "other": [1],
+    });
     let mut urls = Vec::new();
     let count = read_events(list.to_string().as_bytes(), &mut |event| {
         urls.push(event.unwrap().request_uri.into_owned())

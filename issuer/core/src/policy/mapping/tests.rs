@@ -17,7 +17,13 @@ fn mapping_with_username(text: &str) -> Mapping {
 }
 
 fn claims() -> Map<String, Value> {
-    let claims = json!({"sub": "alice", "team": "sre", "nothing": null, "inner": {}, "reserved": "system:admin"});
+    let claims = json!({
+        "sub": "alice",
+        "team": "sre",
+        "nothing": null,
+        "inner": {},
+        "reserved": "system:admin",
+    });
     claims.as_object().unwrap().clone()
 }
 

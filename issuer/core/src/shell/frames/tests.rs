@@ -37,27 +37,44 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
     #[test]
-    fn decodes_frames_split_anywhere(frames in vec(arbitrary_frame(), 0..8), cuts in vec((any::<Index>(), 0..16_usize), 0..24)) {
+    fn decodes_frames_split_anywhere(
+        frames in vec(arbitrary_frame(), 0..8),
+        cuts in vec((any::<Index>(), 0..16_usize), 0..24),
+    ) {
         let (mut wire, mut boundaries, mut expected) = (Vec::new(), vec![0], Vec::new());
         for (header, payload) in frames {
             if let (OpCode::Data(_), [channel @ 0..5, data @ ..]) = (header.opcode, &payload[..]) {
                 expected.extend(data.iter().map(|byte| (*channel, *byte)));
             }
-            Frame::from_payload(header, payload.into()).format(&mut wire).unwrap();
+            Frame::from_payload(header, payload.into())
+                .format(&mut wire)
+                .unwrap();
             boundaries.push(wire.len());
         }
         // Split the stream at random positions, and also just after the start of frames, because
         // random positions rarely fall inside a header.
-        let cuts = cuts.iter().flat_map(|(index, offset)| [index.index(wire.len() + 1), wire.len().min(index.get(&boundaries) + offset)]);
+        let cuts = cuts.iter().flat_map(|(index, offset)| {
+            [
+                index.index(wire.len() + 1),
+                wire.len().min(index.get(&boundaries) + offset),
+            ]
+        });
         let mut cuts: Vec<_> = cuts.chain([0, wire.len()]).collect();
         cuts.sort_unstable();
 
         let (mut decoder, mut decoded) = (Decoder::default(), Vec::new());
         for cut in cuts.windows(2) {
-            let receive = |channel, data: &[u8]| decoded.extend(data.iter().map(|byte| (channel as u8, *byte)));
+            let receive = |channel, data: &[u8]| {
+                decoded.extend(data.iter().map(|byte| (channel as u8, *byte)))
+            };
             decoder.decode(&wire[cut[0]..cut[1]], receive).unwrap();
-            let left_in_frame = boundaries.iter().find_map(|boundary| boundary.checked_sub(cut[1])).unwrap();
-            prop_assert!((left_in_frame.min(1)..=left_in_frame).contains(&decoder.min_bytes_to_frame_end()));
+            let left_in_frame = boundaries
+                .iter()
+                .find_map(|boundary| boundary.checked_sub(cut[1]))
+                .unwrap();
+            prop_assert!(
+                (left_in_frame.min(1)..=left_in_frame).contains(&decoder.min_bytes_to_frame_end())
+            );
         }
         prop_assert!(decoded == expected);
     }

@@ -33,7 +33,14 @@ fn session_expires_exactly_at_its_end() {
     };
 
     let keys = KeySet::parse(idp.jwks().to_string().as_bytes()).unwrap();
-    let claims = json!({"iss": "i", "sub": "s", "aud": "c", "iat": NOW, "exp": NOW.add_seconds(9), "nonce": login.nonce()});
+    let claims = json!({
+        "iss": "i",
+        "sub": "s",
+        "aud": "c",
+        "iat": NOW,
+        "exp": NOW.add_seconds(9),
+        "nonce": login.nonce(),
+    });
     let token = idp.sign("ES256", &claims);
     let claims = verify(
         UnverifiedToken::parse(&token).unwrap(),

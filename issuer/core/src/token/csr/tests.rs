@@ -121,7 +121,10 @@ proptest! {
 
     /// Fuzz target: arbitrary input is rejected without a panic.
     #[test]
-    fn rejects_arbitrary_input(text in ".{0,200}", der in proptest::collection::vec(any::<u8>(), 0..200)) {
+    fn rejects_arbitrary_input(
+        text in ".{0,200}",
+        der in proptest::collection::vec(any::<u8>(), 0..200),
+    ) {
         prop_assert!(verify(&text).is_err());
         prop_assert!(error_for(&der).is_some());
     }

@@ -28,7 +28,13 @@ fn provider(issuer: &str) -> IdentityProvider {
 fn rejects_token_of_other_provider() {
     let idp = Idp::new("https://idp.test");
     let keys = KeySet::parse(idp.jwks().to_string().as_bytes()).unwrap();
-    let claims = json!({"iss": "https://idp.test", "sub": "s", "aud": "gatepass", "iat": NOW, "exp": NOW.add_seconds(60)});
+    let claims = json!({
+        "iss": "https://idp.test",
+        "sub": "s",
+        "aud": "gatepass",
+        "iat": NOW,
+        "exp": NOW.add_seconds(60),
+    });
     let token = idp.sign("ES256", &claims);
     let verify = |issuer: &str| {
         let token = UnverifiedToken::parse(&token).unwrap();
@@ -44,8 +50,14 @@ fn rounds_fractional_iat_and_exp_down() {
     let idp = Idp::new("https://idp.test");
     let keys = KeySet::parse(idp.jwks().to_string().as_bytes()).unwrap();
     let now = 1_790_000_000.0;
-    let claims = json!({"iss": "https://idp.test", "sub": "s", "aud": "gatepass", "iat": now + 0.9, "exp": now + 60.9,
-        "nbf": now - 0.1});
+    let claims = json!({
+        "iss": "https://idp.test",
+        "sub": "s",
+        "aud": "gatepass",
+        "iat": now + 0.9,
+        "exp": now + 60.9,
+        "nbf": now - 0.1,
+    });
     let token = idp.sign("ES256", &claims);
     let token = UnverifiedToken::parse(&token).unwrap();
     let claims = verify(
@@ -66,7 +78,13 @@ fn rounds_fractional_iat_and_exp_down() {
 fn debug_redacts_claims() {
     let idp = Idp::new("https://idp.test");
     let keys = KeySet::parse(idp.jwks().to_string().as_bytes()).unwrap();
-    let claims = json!({"iss": "https://idp.test", "sub": "person-7", "aud": "gatepass", "iat": NOW, "exp": NOW.add_seconds(60)});
+    let claims = json!({
+        "iss": "https://idp.test",
+        "sub": "person-7",
+        "aud": "gatepass",
+        "iat": NOW,
+        "exp": NOW.add_seconds(60),
+    });
     let token = idp.sign("ES256", &claims);
     let token = UnverifiedToken::parse(&token).unwrap();
     let claims = verify(
@@ -85,7 +103,12 @@ proptest! {
 
     /// Fuzz target: arbitrary input never panics and never verifies.
     #[test]
-    fn arbitrary_token_never_verifies(text in ".{0,200}", header in ".{0,60}", payload in ".{0,60}", alg in "(ES256|RS256|EdDSA|none)") {
+    fn arbitrary_token_never_verifies(
+        text in ".{0,200}",
+        header in ".{0,60}",
+        payload in ".{0,60}",
+        alg in "(ES256|RS256|EdDSA|none)",
+    ) {
         let keys = KeySet::parse(br#"{"keys":[]}"#).unwrap();
         let valid_header = json!({"alg": alg}).to_string();
         let valid_payload = json!({"iss": "i", "sub": payload}).to_string();
@@ -95,7 +118,9 @@ proptest! {
             format!("{}.{}.AAAA", b64(&valid_header), b64(&valid_payload)),
         ] {
             if let Ok(token) = UnverifiedToken::parse(&text) {
-                prop_assert!(verify(token, &provider("i"), Some(&keys), TokenUse::Fresh, NOW).is_err());
+                prop_assert!(
+                    verify(token, &provider("i"), Some(&keys), TokenUse::Fresh, NOW).is_err()
+                );
             }
         }
     }
@@ -104,7 +129,13 @@ proptest! {
 #[test]
 fn claims_are_readable_but_hidden_from_debug() {
     let idp = Idp::new("https://idp.test");
-    let claims = json!({"iss": idp.issuer(), "aud": "gatepass", "sub": "alice", "iat": NOW, "exp": NOW.add_seconds(60)});
+    let claims = json!({
+        "iss": idp.issuer(),
+        "aud": "gatepass",
+        "sub": "alice",
+        "iat": NOW,
+        "exp": NOW.add_seconds(60),
+    });
     assert_eq!(
         unverified_claims(&idp.sign("ES256", &claims)).unwrap()["sub"],
         "alice"

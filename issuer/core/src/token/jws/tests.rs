@@ -101,7 +101,11 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn arbitrary_text_does_not_panic(text in "[A-Za-z0-9_.=-]{0,200}", header in ".{0,60}", payload in ".{0,60}") {
+    fn arbitrary_text_does_not_panic(
+        text in "[A-Za-z0-9_.=-]{0,200}",
+        header in ".{0,60}",
+        payload in ".{0,60}",
+    ) {
         let _is_parsed = UnverifiedJws::parse(&text).is_ok();
         let _is_parsed = UnverifiedJws::parse(&jws(&header, &payload)).is_ok();
     }

@@ -73,7 +73,11 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn arbitrary_text_never_verifies(text in ".{0,200}", header in ".{0,100}", payload in ".{0,100}") {
+    fn arbitrary_text_never_verifies(
+        text in ".{0,200}",
+        header in ".{0,100}",
+        payload in ".{0,100}",
+    ) {
         assert_never_verifies(&text);
         assert_never_verifies(&with_zero_signature(&header, &payload));
     }
@@ -83,8 +87,20 @@ proptest! {
         salt in "[A-Za-z0-9_-]{0,50}", body in "[A-Za-z0-9_-]{43}", iat: i64, jti in ".{0,20}",
     ) {
         let coordinate = b64([3; 32]);
-        let header = json!({"typ": "dpop+jwt", "alg": "ES256", "jwk": {"kty": "EC", "crv": "P-256", "x": coordinate, "y": coordinate}});
-        let claims = json!({"htm": "POST", "htu": "u", "cluster": "c", "salt": salt, "body": body, "iat": iat, "jti": jti});
+        let header = json!({
+            "typ": "dpop+jwt",
+            "alg": "ES256",
+            "jwk": {"kty": "EC", "crv": "P-256", "x": coordinate, "y": coordinate},
+        });
+        let claims = json!({
+            "htm": "POST",
+            "htu": "u",
+            "cluster": "c",
+            "salt": salt,
+            "body": body,
+            "iat": iat,
+            "jti": jti,
+        });
         assert_never_verifies(&with_zero_signature(&header.to_string(), &claims.to_string()));
     }
 }

@@ -39,7 +39,12 @@ fn sighting<'a>(username: &'a str, session: &'a str, issued_at: Timestamp) -> Si
 
 impl Fixture {
     fn new(spec: Value) -> Self {
-        let metadata = json!({"name": "r", "resourceVersion": "7", "generation": 1, "creationTimestamp": NOW.to_rfc3339()});
+        let metadata = json!({
+            "name": "r",
+            "resourceVersion": "7",
+            "generation": 1,
+            "creationTimestamp": NOW.to_rfc3339(),
+        });
         Self {
             object: json!({"metadata": metadata, "spec": spec}),
             replicas: [
@@ -449,7 +454,10 @@ fn reported_account_cannot_lock_out_a_known_user() {
 /// This is the annotation as some 0.1.0 builds stored it. They accepted any subject ID.
 #[test]
 fn blocks_stored_reported_accounts() {
-    let accounts = r#"["wgpt3ylysjjcwdof44ls52t7nq,https://idp.test,cn=bob,dc=a","00u1,https://idp.test,00u1"]"#;
+    let accounts = concat!(
+        r#"["wgpt3ylysjjcwdof44ls52t7nq,https://idp.test,cn=bob,dc=a","#,
+        r#""00u1,https://idp.test,00u1"]"#
+    );
     let mut fixture = Fixture::block("bob");
     fixture.object["metadata"]["annotations"] = json!({"gatepass.dev/accounts": accounts});
 

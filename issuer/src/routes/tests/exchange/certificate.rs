@@ -166,9 +166,16 @@ async fn response_has_exactly_the_documented_members() {
     );
     response["session"] = json!("…");
     let expected = json!({
-        "certificate": "…", "notBefore": "2026-09-21T14:11:20Z", "notAfter": "2026-09-21T14:23:20Z",
-        "credentialId": "…", "username": "idp:alice", "uid": "wgpt3ylysjjcwdof44ls52t7nq",
-        "groups": ["sre", "dev"], "session": "…", "sessionEnd": "2026-09-22T02:13:20Z", "bound": true,
+        "certificate": "…",
+        "notBefore": "2026-09-21T14:11:20Z",
+        "notAfter": "2026-09-21T14:23:20Z",
+        "credentialId": "…",
+        "username": "idp:alice",
+        "uid": "wgpt3ylysjjcwdof44ls52t7nq",
+        "groups": ["sre", "dev"],
+        "session": "…",
+        "sessionEnd": "2026-09-22T02:13:20Z",
+        "bound": true,
         "serverTime": "2026-09-21T14:13:20Z",
     });
     assert_eq!(response, expected);

@@ -258,7 +258,11 @@ async fn suggests_claims_that_may_hold_groups() {
 #[tokio::test]
 async fn explains_distributed_or_nested_group_claims() {
     // Entra ID sends this for a user with more than 200 groups.
-    let distributed_claims = json!({"groups": null, "_claim_names": {"groups": "src1"}, "_claim_sources": {"src1": {"endpoint": "https://x"}}});
+    let distributed_claims = json!({
+        "groups": null,
+        "_claim_names": {"groups": "src1"},
+        "_claim_sources": {"src1": {"endpoint": "https://x"}},
+    });
     let response = TestIssuer::new()
         .exchange(&ExchangeRequest::with_claims(distributed_claims))
         .await;

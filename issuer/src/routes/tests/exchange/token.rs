@@ -157,8 +157,15 @@ async fn rejects_private_key_in_header() {
 
 #[tokio::test]
 async fn ignores_unknown_header_members() {
-    let header = json!({"alg": "ES256", "kid": "p256", "typ": "jwt", "jku": "https://evil.test", "x5c": ["AA"],
-        "jwk": SigningKey::p256().public_jwk(), "b64": false});
+    let header = json!({
+        "alg": "ES256",
+        "kid": "p256",
+        "typ": "jwt",
+        "jku": "https://evil.test",
+        "x5c": ["AA"],
+        "jwk": SigningKey::p256().public_jwk(),
+        "b64": false,
+    });
     let request = with_raw_token(|claims| IDP.sign_with_header(&header, claims));
     TestIssuer::new().exchange(&request).await.assert_issued();
 }

@@ -429,8 +429,11 @@ async fn revocation_is_401_only_if_the_plugin_can_replace_the_credential() {
         let fixture = fixture_with_mode("off").await;
         let credential = fixture.obtain_credential(request).await;
         let reason = "\"stolen\"\n";
-        fixture
-            .revoke(&json!({"target": {"user": "idp:alice"}, "blockIssuance": is_blocked, "reason": reason}));
+        fixture.revoke(&json!({
+            "target": {"user": "idp:alice"},
+            "blockIssuance": is_blocked,
+            "reason": reason,
+        }));
         let response = fixture
             .start_request_on(
                 Request::get("/api"),
@@ -439,7 +442,10 @@ async fn revocation_is_401_only_if_the_plugin_can_replace_the_credential() {
             )
             .await;
         assert_eq!(response.status(), status);
-        let expected_warning = r#"299 - "Gatepass: access was revoked: \"stolen\"\\u{a}; log in again: kubectl gatepass login""#;
+        let expected_warning = concat!(
+            r#"299 - "Gatepass: access was revoked: \"stolen\"\\u{a}; "#,
+            r#"log in again: kubectl gatepass login""#
+        );
         let actual_warning = response
             .headers()
             .get("warning")

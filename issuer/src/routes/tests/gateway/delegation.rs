@@ -5,9 +5,11 @@ use super::*;
 const RULES_REVIEWS: &str = "/apis/authorization.k8s.io/v1/selfsubjectrulesreviews";
 
 pub(super) fn delegation_request() -> ExchangeRequest {
-    ExchangeRequest::with_members(
-        json!({"purpose": {"by": "agent", "until": NOW.add_seconds(300), "namespaces": ["a", "b"]}}),
-    )
+    ExchangeRequest::with_members(json!({"purpose": {
+        "by": "agent",
+        "until": NOW.add_seconds(300),
+        "namespaces": ["a", "b"],
+    }}))
 }
 
 pub(super) async fn with_delegation(mut fixture: GatewayFixture) -> GatewayFixture {

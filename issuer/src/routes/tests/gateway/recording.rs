@@ -337,7 +337,10 @@ async fn names_missing_get_permission() {
 
 #[tokio::test]
 async fn records_input_unless_a_terminal_echoes_it() {
-    let pod = json!({"spec": {"containers": [{"name": "app"}], "ephemeralContainers": [{"name": "debugger", "tty": true}]}});
+    let pod = json!({"spec": {
+        "containers": [{"name": "app"}],
+        "ephemeralContainers": [{"name": "debugger", "tty": true}],
+    }});
     let routes = |_: &App| Router::new().route("/api/v1/namespaces/shop/pods/web", get(Json(pod)));
     let fixture = GatewayFixture::with_api_routes(routes).await;
     let recordings = Recordings::enable(&fixture, &json!({}));

@@ -52,9 +52,16 @@ async fn records_what_a_program_tried_beyond_its_delegation() {
     assert_eq!(fixture.refusal_reasons().await, ["outside-delegation"; 2]);
     let record = fixture.refusals().await.remove(0);
     let expected = json!({
-        "username": "idp:alice", "lentTo": "agent", "session": issued["session"], "credentialId": issued["credentialId"],
-        "method": "DELETE", "path": "/api/v1/namespaces/a/pods/web", "status": 403, "reason": "outside-delegation",
-        "message": "this access was lent to agent, read-only in namespaces a, b: it cannot read Secrets, open shells or make changes",
+        "username": "idp:alice",
+        "lentTo": "agent",
+        "session": issued["session"],
+        "credentialId": issued["credentialId"],
+        "method": "DELETE",
+        "path": "/api/v1/namespaces/a/pods/web",
+        "status": 403,
+        "reason": "outside-delegation",
+        "message": "this access was lent to agent, read-only in namespaces a, b: it cannot read \
+                    Secrets, open shells or make changes",
     });
     assert_eq!(record["refused"], expected);
     assert_eq!(record["remote"], "203.0.113.9:1234");

@@ -220,7 +220,12 @@ async fn renewal_does_not_outlast_revocation_of_first_credential() {
     let mut watch = Watch::open().await;
     let token = watch.token_at(500).await;
     let cluster = Arc::clone(&watch.fixture.issuer.app.config.load().cluster);
-    watch.revoke(json!({"credentialId": cluster.authenticate_token(&watch.fixture.gateway_token).unwrap().credential_id}));
+    watch.revoke(json!({
+        "credentialId": cluster
+            .authenticate_token(&watch.fixture.gateway_token)
+            .unwrap()
+            .credential_id,
+    }));
     assert_eq!(watch.present(PATHS[0], &token).await.0, 200);
     assert!(!watch.is_open_at(500));
 }

@@ -77,7 +77,11 @@ impl Generator {
         let Some(logins) = logins else {
             return vec![(1, log_in(user()).boxed())];
         };
-        let client = prop_oneof![3 => logins.clone(), 1 => (logins.clone().prop_map(|(machine, _)| machine), replica())].boxed();
+        let client = prop_oneof![
+            3 => logins.clone(),
+            1 => (logins.clone().prop_map(|(machine, _)| machine), replica()),
+        ]
+        .boxed();
         let by_client = |event: fn(Machine, Replica) -> Event| {
             client
                 .clone()

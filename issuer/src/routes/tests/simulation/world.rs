@@ -378,8 +378,15 @@ fn id_token(key: &ClientSession, claims: &Claims) -> String {
     let provider = provider(claims.user);
     let (_prefix, name) = claims.name.split_once(':').unwrap();
     let claims = json!({
-        "iss": provider.issuer(), "aud": CLIENT, "sub": claims.user.subject(), "iat": claims.issued_at, "exp": claims.issued_at + 3600,
-        "nonce": key.nonce(), "preferred_username": name, "groups": claims.groups, "oid": claims.user.uid(),
+        "iss": provider.issuer(),
+        "aud": CLIENT,
+        "sub": claims.user.subject(),
+        "iat": claims.issued_at,
+        "exp": claims.issued_at + 3600,
+        "nonce": key.nonce(),
+        "preferred_username": name,
+        "groups": claims.groups,
+        "oid": claims.user.uid(),
     });
     provider.sign("ES256", &claims)
 }

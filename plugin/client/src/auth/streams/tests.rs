@@ -39,7 +39,11 @@ impl Clock for SteppingClock {
 fn response(open_requests: usize, missing_replicas: usize) -> (u16, Value) {
     (
         200,
-        json!({"openRequests": open_requests, "missingReplicas": missing_replicas, "graceSeconds": 120}),
+        json!({
+            "openRequests": open_requests,
+            "missingReplicas": missing_replicas,
+            "graceSeconds": 120,
+        }),
     )
 }
 

@@ -4,9 +4,22 @@ use super::*;
 
 fn claims() -> Json {
     json!({
-        "sub": "alice", "email": "alice@example.com", "email_verified": true, "groups": ["a", "b"], "roles": "dev, ops", "nothing": null,
-        "realm_access": {"roles": ["dev"]}, "id": 1234567, "level": 3, "mixed": ["a", 7], "unicode": "Zoë",
-        "digit": "\u{663}", "exp": 1000, "iat": 100, "a.io": {"b-c": "d"}, "tenant__c": "one",
+        "sub": "alice",
+        "email": "alice@example.com",
+        "email_verified": true,
+        "groups": ["a", "b"],
+        "roles": "dev, ops",
+        "nothing": null,
+        "realm_access": {"roles": ["dev"]},
+        "id": 1234567,
+        "level": 3,
+        "mixed": ["a", 7],
+        "unicode": "Zoë",
+        "digit": "\u{663}",
+        "exp": 1000,
+        "iat": 100,
+        "a.io": {"b-c": "d"},
+        "tenant__c": "one",
     })
 }
 

@@ -178,7 +178,10 @@ proptest! {
 
     #[test]
     fn arbitrary_members_do_not_panic(
-        kty in "(RSA|EC|OKP|oct|x)", crv in "(P-256|P-384|Ed25519|x)", x in "[A-Za-z0-9_-]{0,70}", e in "[A-Za-z0-9_-]{0,6}",
+        kty in "(RSA|EC|OKP|oct|x)",
+        crv in "(P-256|P-384|Ed25519|x)",
+        x in "[A-Za-z0-9_-]{0,70}",
+        e in "[A-Za-z0-9_-]{0,6}",
     ) {
         let jwk = json!({"kty": kty, "crv": crv, "x": x, "y": x, "n": x.repeat(8), "e": e});
         fuzz_key_set(json!({"keys": [jwk]}).to_string().as_bytes());

@@ -50,8 +50,12 @@ fn accepts_common_encodings_and_json() {
     }
 
     let json = serde_json::json!({"clusters": [
-        {"name": "prod", "url": "https://prod.example.com", "caHash": format!("sha256:{}", "07".repeat(32)),
-         "labels": {"country": "no", "version": "1.30"}},
+        {
+            "name": "prod",
+            "url": "https://prod.example.com",
+            "caHash": format!("sha256:{}", "07".repeat(32)),
+            "labels": {"country": "no", "version": "1.30"},
+        },
         {"name": "dev", "url": "https://dev.example.com", "caHash": null, "labels": null},
     ]});
     for encoded in [
