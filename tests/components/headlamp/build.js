@@ -10,13 +10,22 @@ const PACKAGE = '@kinvolk/headlamp-plugin@0.14.0';
 const SHA512 = 'oVIqpSzf2zZfZG44gwrGI8xTLImCIKupUJ26k7ZhVrFSUBY9Ga+R66tfCdN4Q/ShYha/8J+qlpy5ac9PjRq2KA==';
 const cwd = 'node_modules/headlamp';
 fs.mkdirSync(cwd, { recursive: true });
-const archive = execFileSync('npm', ['pack', '--loglevel=error', '--prefer-offline', PACKAGE], { cwd }).toString().trim();
-assert.equal(createHash('sha512').update(fs.readFileSync(`${cwd}/${archive}`)).digest('base64'), SHA512);
+const archive = execFileSync('npm', ['pack', '--loglevel=error', '--prefer-offline', PACKAGE], { cwd })
+  .toString()
+  .trim();
+assert.equal(
+  createHash('sha512')
+    .update(fs.readFileSync(`${cwd}/${archive}`))
+    .digest('base64'),
+  SHA512,
+);
 execFileSync('tar', ['xzf', archive, '--strip-components=2', 'package/lib'], { cwd });
 
 // The tests need no editor, charts, map or icons. Imports from these packages render nothing.
-const unusedImports = /monaco-editor|^(recharts|elkjs|@xyflow|@apidevtools|@iconify|@mui\/(icons-material|lab|x-))|\.svg\?react$/;
-const stubModule = 'const none = () => null; module.exports = Object.setPrototypeOf(() => null, new Proxy({}, { get: () => none }));';
+const unusedImports =
+  /monaco-editor|^(recharts|elkjs|@xyflow|@apidevtools|@iconify|@mui\/(icons-material|lab|x-))|\.svg\?react$/;
+const stubModule =
+  'const none = () => null; module.exports = Object.setPrototypeOf(() => null, new Proxy({}, { get: () => none }));';
 function setup(bundler) {
   bundler.onResolve({ filter: unusedImports }, () => ({ path: 'nothing', namespace: 'unused' }));
   bundler.onLoad({ filter: /./, namespace: 'unused' }, () => ({ contents: stubModule }));

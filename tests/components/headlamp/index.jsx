@@ -19,7 +19,8 @@ const { clusters } = await request('/config', {}, false, false);
 store.dispatch(setConfig({ clusters: Object.fromEntries(clusters.map((c) => [c.name, c])) }));
 
 // Start at the cluster's overview. Headlamp's own redirect leaves this page empty.
-if (!location.pathname.split('/')[2]) history.replaceState(null, '', `${window.headlampBaseUrl}/c/${clusters[0].name}/`);
+if (!location.pathname.split('/')[2])
+  history.replaceState(null, '', `${window.headlampBaseUrl}/c/${clusters[0].name}/`);
 
 // The full Headlamp also polls this, which is how an idle page receives `X-Reload`.
 setInterval(() => request('/healthz', { isJSON: false }).catch(() => {}), 5000);
@@ -30,7 +31,9 @@ createRoot(document.getElementById('root')).render(
       <ThemeProvider theme={createMuiTheme({ name: 'light' })}>
         <SnackbarProvider>
           <BrowserRouter basename={window.headlampBaseUrl}>
-            <main id="main"><RouteSwitcher requiresToken={() => false} /></main>
+            <main id="main">
+              <RouteSwitcher requiresToken={() => false} />
+            </main>
             <ActivitiesRenderer />
           </BrowserRouter>
         </SnackbarProvider>

@@ -7,6 +7,7 @@ loopback redirect to its listener. Standard library only; talks to URL's host, l
 Exit 0 when the last page is a success; prints one JSON line: {"steps":[…],"final":…,"status":…,"ms":…}.
 Environment defaults: IDP_USER, IDP_PASSWORD, IDP_CA.
 """
+
 from __future__ import annotations
 
 import argparse
@@ -45,10 +46,21 @@ class FormParser(html.parser.HTMLParser):
     def handle_starttag(self, tag: str, attrs: list[tuple[str, str | None]]) -> None:
         attributes = dict(attrs)
         if tag == "form":
-            self.current_form = {"id": attributes.get("id"), "action": attributes.get("action", ""), "method": attributes.get("method", "get").lower(), "fields": [], "buttons": []}
+            self.current_form = {
+                "id": attributes.get("id"),
+                "action": attributes.get("action", ""),
+                "method": attributes.get("method", "get").lower(),
+                "fields": [],
+                "buttons": [],
+            }
             self.forms.append(self.current_form)
         elif tag == "button" or (tag == "input" and attributes.get("type") == "submit"):
-            button = {"name": attributes.get("name"), "value": attributes.get("value", ""), "id": attributes.get("id"), "form": attributes.get("form")}
+            button = {
+                "name": attributes.get("name"),
+                "value": attributes.get("value", ""),
+                "id": attributes.get("id"),
+                "form": attributes.get("form"),
+            }
             if button["form"]:
                 self.detached_buttons.append(button)
             elif self.current_form is not None:
@@ -56,7 +68,9 @@ class FormParser(html.parser.HTMLParser):
         elif tag in ("input", "select", "textarea") and self.current_form is not None and attributes.get("name"):
             if attributes.get("type") in ("checkbox", "radio") and "checked" not in attributes:
                 return
-            self.current_form["fields"].append([attributes["name"], attributes.get("value", ""), attributes.get("type", "text")])
+            self.current_form["fields"].append(
+                [attributes["name"], attributes.get("value", ""), attributes.get("type", "text")]
+            )
 
     def handle_endtag(self, tag: str) -> None:
         if tag == "form":
@@ -77,7 +91,12 @@ class NoRedirect(urllib.request.HTTPRedirectHandler):
 
 ctx = ssl.create_default_context(cafile=args.ca)
 jar = http.cookiejar.CookieJar()
-opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), NoRedirect, urllib.request.HTTPSHandler(context=ctx), urllib.request.HTTPCookieProcessor(jar))
+opener = urllib.request.build_opener(
+    urllib.request.ProxyHandler({}),
+    NoRedirect,
+    urllib.request.HTTPSHandler(context=ctx),
+    urllib.request.HTTPCookieProcessor(jar),
+)
 ALLOWED_HOSTS = re.compile(r"^(localhost|127\.\d+\.\d+\.\d+|\[?::1\]?|.+\.example\.com)$")
 idp_origin = urllib.parse.urlsplit(args.url)[:2]
 steps, start_time = [], time.monotonic()
@@ -89,9 +108,13 @@ def is_deny_button(button: dict) -> bool:
 
 
 def fetch(url: str, data: bytes | None = None, referer: str | None = None) -> tuple[int, http.client.HTTPMessage, str]:
-    if urllib.parse.urlsplit(url)[:2] != idp_origin and not ALLOWED_HOSTS.match(urllib.parse.urlsplit(url).hostname or ""):
+    if urllib.parse.urlsplit(url)[:2] != idp_origin and not ALLOWED_HOSTS.match(
+        urllib.parse.urlsplit(url).hostname or ""
+    ):
         sys.exit(f"refusing to open {url}: its host is not the IdP, loopback or under example.com")
-    request = urllib.request.Request(url, data=data, headers={"accept": "text/html", **({"referer": referer} if referer else {})})
+    request = urllib.request.Request(
+        url, data=data, headers={"accept": "text/html", **({"referer": referer} if referer else {})}
+    )
     try:
         response = opener.open(request, timeout=30)
     except urllib.error.HTTPError as error:
@@ -107,14 +130,21 @@ def finish(code: int, **result: object) -> None:
 url, data, login_attempts, page_url = args.url, None, 0, None
 for _ in range(args.max):
     parts = urllib.parse.urlsplit(url)
-    if parts[:2] != idp_origin and not login_attempts and page_url is None and not steps[1:]:   # URL was the plugin's listener, which redirected to the IdP
+    if (
+        parts[:2] != idp_origin and not login_attempts and page_url is None and not steps[1:]
+    ):  # URL was the plugin's listener, which redirected to the IdP
         idp_origin = parts[:2]
     if parts[:2] != idp_origin:  # the IdP redirected to the plugin's loopback listener
         if args.no_deliver:
             finish(0, final=url, status=None)
         status, _headers, text = fetch(url, data, page_url)
         # Omit the query, because it contains the authorization code and this output is logged.
-        finish(0 if status < 400 and "error=" not in (parts.query or "") else 1, final=url.split("?")[0], status=status, body=text[:200])
+        finish(
+            0 if status < 400 and "error=" not in (parts.query or "") else 1,
+            final=url.split("?")[0],
+            status=status,
+            body=text[:200],
+        )
     status, headers, text = fetch(url, data, page_url)
     steps.append([("POST " if data is not None else "GET ") + parts.path, status])
     data = None
@@ -126,7 +156,12 @@ for _ in range(args.max):
     form_parser.feed(text)
     forms = [form for form in form_parser.resolve_forms() if form["fields"] or form["buttons"]]
     if args.deny:
-        forms = sorted(forms, key=lambda form: not ("abort" in form["action"] or any(is_deny_button(button) for button in form["buttons"])))
+        forms = sorted(
+            forms,
+            key=lambda form: not (
+                "abort" in form["action"] or any(is_deny_button(button) for button in form["buttons"])
+            ),
+        )
     if status >= 500 or not forms:  # an error, or a last page (device flow, logout)
         finish(0 if status < 400 else 1, final=url, status=status, body=re.sub(r"\s+", " ", text)[:300])
     form = forms[0]

@@ -7,23 +7,39 @@ import readline from 'node:readline';
 const require = createRequire(path.join(process.env.IDP_MODULES, 'x.js'));
 const browser = await require('playwright-core').chromium.launch({
   executablePath: process.env.CHROMIUM,
-  args: ['--disable-gpu', '--disable-quic', '--disable-background-networking', '--disable-component-update', '--ignore-certificate-errors',
-    `--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE localhost, EXCLUDE 127.0.0.1, EXCLUDE ${process.env.NODE_ADDRESS}, EXCLUDE ${process.env.OWN_ADDRESS}`],
+  args: [
+    '--disable-gpu',
+    '--disable-quic',
+    '--disable-background-networking',
+    '--disable-component-update',
+    '--ignore-certificate-errors',
+    `--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE localhost, EXCLUDE 127.0.0.1, EXCLUDE ${process.env.NODE_ADDRESS}, EXCLUDE ${process.env.OWN_ADDRESS}`,
+  ],
 });
 const context = await browser.newContext({ viewport: { width: 1280, height: 900 } });
 context.setDefaultTimeout(60000);
 
 async function newTab() {
   const page = Object.assign(await context.newPage(), { loads: 0 });
-  page.on('domcontentloaded', () => { page.loads += 1; });
-  page.on('console', (message) => { if (message.type() === 'error') console.error(message.text()); });
+  page.on('domcontentloaded', () => {
+    page.loads += 1;
+  });
+  page.on('console', (message) => {
+    if (message.type() === 'error') console.error(message.text());
+  });
   return page;
 }
 
-const findControl = (page, name) => ['button', 'link', 'menuitem'].map((role) => page.getByRole(role, { name, exact: true })).reduce((a, b) => a.or(b)).first();
+const findControl = (page, name) =>
+  ['button', 'link', 'menuitem']
+    .map((role) => page.getByRole(role, { name, exact: true }))
+    .reduce((a, b) => a.or(b))
+    .first();
 
 const actions = {
-  open: async (page, url) => { await page.goto(url); },
+  open: async (page, url) => {
+    await page.goto(url);
+  },
   url: (page) => page.url(),
   loads: (page) => page.loads,
   run: (page, script) => page.evaluate(script),
@@ -37,7 +53,11 @@ const actions = {
   },
   // Presses Tab until the element has the focus, then presses Enter.
   async press(page, name) {
-    for (let presses = 0; !await findControl(page, name).evaluate((element) => element === document.activeElement); presses++) {
+    for (
+      let presses = 0;
+      !(await findControl(page, name).evaluate((element) => element === document.activeElement));
+      presses++
+    ) {
       if (presses > 30) throw new Error(`the Tab key does not reach the control "${name}"`);
       await page.keyboard.press('Tab');
     }
@@ -58,12 +78,18 @@ const actions = {
   async inspect(page, prefix) {
     const findings = [];
     await page.evaluate(require('axe-core').source);
-    for (const [colorScheme, device, width] of [['dark', 'phone', 360], ['light', 'phone', 360], ['dark', 'desktop', 1280], ['light', 'desktop', 1280]]) {
+    for (const [colorScheme, device, width] of [
+      ['dark', 'phone', 360],
+      ['light', 'phone', 360],
+      ['dark', 'desktop', 1280],
+      ['light', 'desktop', 1280],
+    ]) {
       await page.emulateMedia({ colorScheme });
       await page.setViewportSize({ width, height: 900 });
       const { violations } = await page.evaluate('axe.run()');
       findings.push(...violations.map(({ id, nodes }) => `${colorScheme} ${device}: ${id} at ${nodes[0].html}`));
-      if (await page.evaluate('document.documentElement.scrollWidth > innerWidth')) findings.push(`too wide for a ${device}`);
+      if (await page.evaluate('document.documentElement.scrollWidth > innerWidth'))
+        findings.push(`too wide for a ${device}`);
       await page.screenshot({ path: `${prefix}-${colorScheme}-${device}.png`, fullPage: true, caret: 'initial' });
     }
     return findings;
@@ -73,7 +99,7 @@ const actions = {
 const tabs = [];
 for await (const line of readline.createInterface({ input: process.stdin })) {
   const [tab, action, ...rest] = JSON.parse(line);
-  const page = tabs[tab] ??= await newTab();
+  const page = (tabs[tab] ??= await newTab());
   try {
     await page.bringToFront();
     console.log(JSON.stringify({ value: await actions[action](page, ...rest) }));

@@ -22,7 +22,9 @@ const commands = {
     return new Promise((resolve, reject) => {
       const onEvent = (_type, object) => console.log('event', object.metadata.name);
       const onDone = (error) => (error ? reject(error) : resolve());
-      new k8s.Watch(config).watch(`/api/v1/namespaces/${NAMESPACE}/configmaps`, { resourceVersion: '0' }, onEvent, onDone).catch(reject);
+      new k8s.Watch(config)
+        .watch(`/api/v1/namespaces/${NAMESPACE}/configmaps`, { resourceVersion: '0' }, onEvent, onDone)
+        .catch(reject);
     });
   },
   async exec(pod) {

@@ -12,7 +12,9 @@ def run(api: client.CoreV1Api, command: str, *arguments: str) -> None:
         print("listed", *(item.metadata.name for item in api.list_namespace().items))
     elif command == "watch":
         # With a timeout, the client does not reconnect when the stream ends.
-        events = watch.Watch().stream(api.list_namespaced_config_map, NAMESPACE, resource_version="0", timeout_seconds=3600)
+        events = watch.Watch().stream(
+            api.list_namespaced_config_map, NAMESPACE, resource_version="0", timeout_seconds=3600
+        )
         for event in events:
             print("event", event["object"].metadata.name)
     elif command == "exec":

@@ -53,6 +53,10 @@ role = iam.create_role("gatepass", "{}", "/", None, "", [], None)
 permissions = {"Effect": "Allow", "Action": ["kms:Sign", "kms:GetPublicKey"], "Resource": "*"}
 iam.put_role_policy("gatepass", "sign", json.dumps({"Version": "2012-10-17", "Statement": [permissions]}))
 role_session = sts_backends[ACCOUNT]["aws"].assume_role(REGION, "pod", role.arn, None, 3600, None)
-credentials = {"AccessKeyId": role_session.access_key_id, "SecretAccessKey": role_session.secret_access_key, "Token": role_session.session_token}
+credentials = {
+    "AccessKeyId": role_session.access_key_id,
+    "SecretAccessKey": role_session.secret_access_key,
+    "Token": role_session.session_token,
+}
 Path("aws.json").write_text(json.dumps({"key": key.arn, "role": role.arn, "credentials": credentials}))
 main(["--host", sys.argv[1], "--port", sys.argv[2], "--ssl-cert", "server.crt", "--ssl-key", "server.key"])
