@@ -360,9 +360,14 @@ async fn sends_secret_in_form_after_header_is_rejected() {
 
 #[tokio::test]
 async fn does_not_repeat_other_refused_requests() {
-    for (secret, code) in [(Some("s"), "invalid_grant"), (None, "invalid_client")] {
+    for (secret, status, code) in [
+        (Some("s"), 400, "invalid_grant"),
+        (Some("s"), 401, "authorization_pending"),
+        (Some("s"), 401, "slow_down"),
+        (None, 400, "invalid_client"),
+    ] {
         let server = fake_server(vec![
-            (400, json!({"error": code})),
+            (status, json!({"error": code})),
             (200, json!({"access_token": "a"})),
         ]);
 

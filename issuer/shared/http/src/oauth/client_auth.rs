@@ -22,8 +22,12 @@ pub async fn send_with_secret<E, F: Future<Output = Result<HttpResponse, E>>>(
     };
 
     let first = send(request.clone()).await?;
-    let may_need_form = first.status() == StatusCode::UNAUTHORIZED
-        || error_code(&first).as_deref() == Some("invalid_client");
+    let may_need_form = match error_code(&first).as_deref() {
+        Some("invalid_client") => true,
+        // Some providers send these with a 401. A repeat would break the polling interval.
+        Some("authorization_pending" | "slow_down") => false,
+        _ => first.status() == StatusCode::UNAUTHORIZED,
+    };
     if !may_need_form {
         return Ok(first);
     }
