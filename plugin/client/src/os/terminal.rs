@@ -23,6 +23,8 @@ pub trait Ui: Sync {
     fn prompt(&self, text: &str) {
         self.say(text);
     }
+    /// Shows the user the messages that only a captured stderr has received.
+    fn reveal(&self) {}
     /// Whether the user can respond to prompts.
     fn interactive(&self) -> bool;
     /// Whether the user can log in, through a browser that opens or a URL printed here.
@@ -102,12 +104,6 @@ impl Terminal {
             is_relayed: false,
         }
     }
-
-    fn reveal_prompt(&self) {
-        if self.interactive && !self.is_relayed {
-            dialog::reveal();
-        }
-    }
 }
 
 impl Ui for Terminal {
@@ -121,7 +117,13 @@ impl Ui for Terminal {
     fn prompt(&self, text: &str) {
         dialog::restart();
         self.say(text);
-        self.reveal_prompt();
+        self.reveal();
+    }
+
+    fn reveal(&self) {
+        if self.interactive && !self.is_relayed {
+            dialog::reveal();
+        }
     }
 
     fn interactive(&self) -> bool {
@@ -138,7 +140,7 @@ impl Ui for Terminal {
         }
 
         dialog::write(&format!("{question} [yes/no] "));
-        self.reveal_prompt();
+        self.reveal();
 
         let mut answer = String::new();
         io::stdin().lock().read_line(&mut answer).is_ok()

@@ -1,6 +1,7 @@
 //! Scripts and programs such as Terraform leave the terminal on stdin, but capture stderr.
 
 use std::fs;
+use std::time::{Duration, Instant};
 
 use harness::client::machine::Machine;
 use harness::system::terminal::Terminal;
@@ -10,6 +11,9 @@ use serde_json::json;
 use super::{
     DIRS, URL_PROMPT, headless_machine, line_after, log_in_on_other_device, world_with_device_flow,
 };
+
+/// How long a login in a browser may take before its URL appears on the terminal.
+const QUIET_PERIOD: Duration = Duration::from_secs(10);
 
 fn start_script(machine: &Machine, script: &str) -> Terminal {
     let mut shell = machine.command("sh");
@@ -41,6 +45,20 @@ fn login_url_reaches_terminal_and_stderr() {
 }
 
 #[test]
+fn login_url_reaches_terminal_if_the_launcher_opens_no_page() {
+    let world = World::new(&DIRS, "captured-launcher");
+    let alice = headless_machine(&world, "alice");
+    alice.configure(|config| config["browserCommand"] = json!(["true"]));
+
+    // One command starts the login, and the other waits for it.
+    let mut scripts = [(); 2].map(|()| start_script(&alice, "kubectl auth whoami 2>/dev/null"));
+
+    for script in &mut scripts {
+        script.wait_for("code_challenge=");
+    }
+}
+
+#[test]
 fn device_code_reaches_terminal() {
     let world = world_with_device_flow("captured-code");
     let alice = headless_machine(&world, "alice");
@@ -61,11 +79,16 @@ fn question_comes_with_its_subject_and_nothing_follows() {
     let mut script = start_script(&alice, "kubectl auth whoami >output 2>&1");
     let question = script.wait_for("[yes/no]");
     assert!(question.contains(&world.idp.issuer), "{question}");
+    let start = Instant::now();
     script.type_line("yes");
 
     // A browser opens the login page.
     let screen = script.finish().expect_ok().output;
-    assert!(screen.ends_with("[yes/no] yes\n"), "{screen}");
+    let may_show_url = start.elapsed() >= QUIET_PERIOD;
+    assert!(
+        may_show_url || screen.ends_with("[yes/no] yes\n"),
+        "{screen}"
+    );
 }
 
 #[test]

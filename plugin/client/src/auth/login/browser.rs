@@ -6,8 +6,10 @@ mod loopback;
 mod page;
 mod paste;
 
+use std::convert::Infallible;
 use std::io::{self, IsTerminal as _};
 use std::pin::pin;
+use std::time::Duration;
 
 use futures_util::future::OptionFuture;
 use loopback::Loopback;
@@ -21,6 +23,8 @@ use crate::config::trusted_issuers::TrustedIssuer;
 use crate::error::Error;
 use crate::oidc::ErrorKind;
 use crate::session::Tokens;
+
+const REVEAL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Opens the provider's login page and exchanges the authorization code for tokens. The browser
 /// then waits for [`show_result`].
@@ -87,7 +91,10 @@ pub(super) async fn get_tokens(
     };
 
     let timed_out = |_| Error::LoginTimeout(timeout.as_secs());
-    let response = tokio::time::timeout(timeout, response).await;
+    let response = tokio::select! {
+        response = tokio::time::timeout(timeout, response) => response,
+        never = reveal_url_later(ctx) => match never {},
+    };
     // Restore the terminal now, so that Ctrl-C works while the provider is slow.
     drop(lines);
     let (response, browser) = response.map_err(timed_out)?.map_err(listen_error)?;
@@ -155,6 +162,15 @@ pub(super) fn show_url(ctx: &AuthContext<'_>, message: &str, opened: bool) {
         ctx.say(message);
     } else {
         ctx.prompt(message);
+    }
+}
+
+/// A launcher can fail after it seemed to have opened the page. If stderr is captured, the user
+/// would then wait at a blank screen.
+pub(super) async fn reveal_url_later(ctx: &AuthContext<'_>) -> Infallible {
+    loop {
+        tokio::time::sleep(REVEAL_INTERVAL).await;
+        ctx.ui.reveal();
     }
 }
 

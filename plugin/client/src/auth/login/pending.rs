@@ -147,6 +147,7 @@ pub async fn lock_login(
             tokio::select! {
                 guard = locks.acquire(&entry, LockKind::Login, total_timeout(ctx.settings)) => guard?,
                 never = pending.show_urls(ctx, args), if ctx.ui.interactive() => match never {},
+                never = browser::reveal_url_later(ctx) => match never {},
             }
         }
     };
