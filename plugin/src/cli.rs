@@ -311,6 +311,7 @@ impl LoginArgs {
         LoginOptions {
             issuer: self.issuer.clone(),
             idp: self.idp.clone(),
+            keeps_client: true,
             idp_ca: self.idp_ca.clone(),
             browser_command: self.browser_command.clone(),
             flow,

@@ -26,7 +26,7 @@ pub use error::SetupError;
 use gatepass_api::ClusterInfo;
 use gatepass_api::gateway::Discovery;
 use gatepass_client::auth::context::AuthContext;
-use gatepass_client::auth::login;
+use gatepass_client::auth::login::{self, LoginOptions};
 use gatepass_client::config::ca_bundle::same_cas;
 use gatepass_client::config::settings::Environment;
 use gatepass_client::config::trusted_issuers::{self, TrustedIssuer};
@@ -144,7 +144,13 @@ async fn contact_issuer(
     } else {
         SetupError::UnknownCa(ctx.issuer.clone())
     };
-    proxy::propose_pins(ctx, ca, command.idp.clone(), old_pins, unknown_ca.into()).await
+    let args = LoginOptions {
+        idp: command.idp.clone(),
+        // Another client needs a new login, which a script cannot complete.
+        keeps_client: command.yes,
+        ..LoginOptions::default()
+    };
+    proxy::propose_pins(ctx, ca, &args, old_pins, unknown_ca.into()).await
 }
 
 fn warn_about_changes(
@@ -156,16 +162,25 @@ fn warn_about_changes(
 ) -> Result<(), Error> {
     const CAUTION: &str = "continue only if your platform team announced this change";
     let warn = |change: &str| ctx.say(&format!("WARNING: {change}; {CAUTION}"));
+    let (old_idp, new_idp) = (&old.identity_provider, &new.identity_provider);
+    let replaces_client =
+        old_idp.issuer == new_idp.issuer && old_idp.client_id != new_idp.client_id;
+
     match trusted_issuers::check_pins(old, ctx.issuer, info) {
         // A script must not silently trust a different cluster in place of the old one.
         Err(change) if command.yes => return Err(SetupError::PinChanged(change).into()),
         Err(change) => warn(&change.to_string()),
+        Ok(_) if replaces_client => warn(&format!(
+            "the client ID changes from {} to {}, so you may have to log in again",
+            Escaped(&old_idp.client_id),
+            Escaped(&new_idp.client_id)
+        )),
         Ok(_) => {}
     }
     if old.certificate_authority != new.certificate_authority {
         warn("the issuer's CA differs from the one that you trusted before");
     }
-    if old.identity_provider.certificate_authority != new.identity_provider.certificate_authority {
+    if old_idp.certificate_authority != new_idp.certificate_authority {
         warn("the identity provider's CA differs from the one that you trusted before");
     }
     Ok(())

@@ -55,6 +55,9 @@ pub struct LoginOptions {
     pub issuer: Option<String>,
     /// The identity provider to use, if the cluster has several.
     pub idp: Option<String>,
+    /// Whether to stay with the pinned OIDC client while the issuer offers it, even if the issuer
+    /// prefers another one.
+    pub keeps_client: bool,
     /// A PEM file with the identity provider's CA.
     pub idp_ca: Option<PathBuf>,
     /// The program that opens the login page.

@@ -195,12 +195,15 @@ impl PinnedIdp {
         }
     }
 
+    pub(crate) fn is_client(&self, offered: &IdentityProvider) -> bool {
+        offered.issuer == self.issuer && offered.client_id == self.client_id
+    }
+
     /// Restores the pinned scopes in the response of an issuer that could not ask the provider
     /// which scopes it supports.
     pub(crate) fn correct_guessed_scopes(&self, discovery: &mut Discovery) {
         for offered in &mut discovery.cluster.identity_providers {
-            let is_pinned = offered.issuer == self.issuer && offered.client_id == self.client_id;
-            if is_pinned && discovery.unreachable.contains(&offered.issuer) {
+            if self.is_client(offered) && discovery.unreachable.contains(&offered.issuer) {
                 offered.scopes.clone_from(&self.scopes);
             }
         }
@@ -231,9 +234,7 @@ pub fn check_pins<'i>(
 
     let idp = &pinned.identity_provider;
     let offered = &info.identity_providers;
-    let matching_idp = offered
-        .iter()
-        .find(|offered| offered.issuer == idp.issuer && offered.client_id == idp.client_id);
+    let matching_idp = offered.iter().find(|offered| idp.is_client(offered));
     let matching_idp = matching_idp.ok_or_else(|| {
         let describe = |issuer, client_id| format!("{issuer} (client ID {client_id})");
         let offered_names: Vec<_> = offered

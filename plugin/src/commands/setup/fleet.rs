@@ -18,6 +18,7 @@ use std::io::Write;
 use error::{ClusterError, FleetError};
 use file::{Entry, Source};
 use gatepass_client::auth::context::AuthContext;
+use gatepass_client::auth::login::LoginOptions;
 use gatepass_client::config::settings::{IssuerUrl, Settings, read_pem};
 use gatepass_client::config::trusted_issuers::{TrustedIssuer, TrustedIssuersFile};
 use gatepass_client::error::Error;
@@ -250,7 +251,11 @@ async fn contact_issuer(
     ca::check_configured(ctx.issuer, configured_ca.as_deref(), ca.as_deref())?;
 
     let unknown_ca = ClusterError::UnknownCa.into();
-    let (issuer, discovery) = proxy::propose_pins(ctx, ca, idp, old_pins, unknown_ca).await?;
+    let args = LoginOptions {
+        idp,
+        ..LoginOptions::default()
+    };
+    let (issuer, discovery) = proxy::propose_pins(ctx, ca, &args, old_pins, unknown_ca).await?;
     let mut server =
         (discovery.cluster.api_server.as_ref()).map_or_else(Default::default, server_settings);
     proxy::add_proxy_ca(ctx, &mut server).await;

@@ -23,16 +23,11 @@ use super::ca::{reject_identity_provider, require_issuer};
 pub(super) async fn propose_pins(
     ctx: &AuthContext<'_>,
     ca: Option<String>,
-    idp: Option<String>,
+    args: &LoginOptions,
     previous_pins: Option<&TrustedIssuer>,
     unknown_ca: Error,
 ) -> Result<(TrustedIssuer, Discovery), Error> {
-    let args = LoginOptions {
-        idp,
-        ..LoginOptions::default()
-    };
-
-    let proposal = login::propose_pins(ctx, ca.clone(), &args, previous_pins).await;
+    let proposal = login::propose_pins(ctx, ca.clone(), args, previous_pins).await;
     let Err(Error::Issuer(error)) = &proposal else {
         return proposal;
     };

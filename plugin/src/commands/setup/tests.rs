@@ -302,6 +302,33 @@ async fn changed_client_id_needs_a_prompt() {
 }
 
 #[tokio::test]
+async fn preferred_client_replaces_an_offered_one_only_after_a_prompt() {
+    let (issuer, mut command) = issuer_and_args(2, |info| {
+        let clients = ["new", "old"].map(|id| {
+            let mut client = info["identityProviders"][0].clone();
+            client["clientId"] = id.into();
+            client
+        });
+        info["identityProviders"] = json!(clients);
+    });
+    let machine = Machine::new(&issuer);
+    machine.home.trust(|trusted| {
+        trusted.identity_provider.issuer = "https://idp".into();
+        trusted.identity_provider.client_id = "old".into();
+    });
+
+    for (yes, client_id) in [(true, "old"), (false, "new")] {
+        command.yes = yes;
+        machine.setup(&command).await.unwrap();
+
+        let trusted = machine.home.context().trusted_issuers().all().unwrap();
+        assert_eq!(trusted[0].identity_provider.client_id, client_id);
+        let output = machine.home.ui.output();
+        assert_eq!(output.contains("from old to new"), !yes, "{output}");
+    }
+}
+
+#[tokio::test]
 async fn accepted_client_change_deletes_only_this_issuers_certificates() {
     let (issuer, mut command) = issuer_and_args(2, |_| {});
     let machine = Machine::new(&issuer);

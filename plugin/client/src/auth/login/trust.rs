@@ -230,6 +230,9 @@ pub async fn propose_pins(
     };
     let pinned_idp = existing.map(|existing| &existing.identity_provider.issuer);
     let idp = requested_idp.or(pinned_idp.filter(is_offered));
+    let kept_client = existing
+        .filter(|_| args.keeps_client)
+        .map(|existing| &existing.identity_provider);
 
     let mut proposed = match &ctx.settings.workload {
         Some(source) => TrustedIssuer {
@@ -240,7 +243,7 @@ pub async fn propose_pins(
                 source.provider(ctx.issuer, info, requested_idp)?,
             )?
         },
-        None => pins_from_discovery(ctx.issuer, info, idp.map(String::as_str))?,
+        None => pins_from_discovery(ctx.issuer, info, idp.map(String::as_str), kept_client)?,
     };
     proposed.certificate_authority = ca;
 
@@ -300,11 +303,12 @@ fn keep_order(pinned: &Option<String>, proposed: &mut Option<String>) {
 }
 
 /// Builds pins from a discovery response. `idp` selects the identity provider, and is required if
-/// several are usable.
+/// several are usable. `kept_client` is chosen if it is usable.
 fn pins_from_discovery(
     url: &IssuerUrl,
     info: &ClusterInfo,
     idp: Option<&str>,
+    kept_client: Option<&PinnedIdp>,
 ) -> Result<TrustedIssuer, TrustError> {
     let no_idp = |problem: &str| TrustError::NoIdp {
         url: url.clone(),
@@ -329,6 +333,13 @@ fn pins_from_discovery(
             .any(|flow| flow.is_in(&offered.flows));
         has_supported_flow && offered.binding == Binding::Required
     });
+
+    if let Some(kept) = kept_client
+        && let Some(offered) = usable.iter().find(|offered| kept.is_client(offered))
+    {
+        return pins_for_idp(url, info, offered);
+    }
+
     // If one provider has several clients, take the first: the issuer lists the preferred one
     // first.
     usable.dedup_by(|later, first| later.issuer == first.issuer);

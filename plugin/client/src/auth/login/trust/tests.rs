@@ -26,7 +26,7 @@ fn rejects_control_characters_or_plain_http() {
         let mut hostile = info();
         change(&mut hostile);
         assert!(matches!(
-            pins_from_discovery(&url("https://a"), &hostile, None),
+            pins_from_discovery(&url("https://a"), &hostile, None, None),
             Err(TrustError::NoIdp { .. })
         ));
     }
@@ -37,11 +37,11 @@ fn multiple_providers_require_a_choice() {
     let mut cluster = info();
     cluster.identity_providers.push(idp("https://second"));
     let issuer_url = url("https://a");
-    let error = pins_from_discovery(&issuer_url, &cluster, None).unwrap_err();
+    let error = pins_from_discovery(&issuer_url, &cluster, None, None).unwrap_err();
     assert!(error.hint().unwrap().contains("--idp"), "{error}");
-    let chosen = pins_from_discovery(&issuer_url, &cluster, Some("https://second")).unwrap();
+    let chosen = pins_from_discovery(&issuer_url, &cluster, Some("https://second"), None).unwrap();
     assert_eq!(chosen.identity_provider.issuer, "https://second");
-    assert!(pins_from_discovery(&issuer_url, &cluster, Some("https://third")).is_err());
+    assert!(pins_from_discovery(&issuer_url, &cluster, Some("https://third"), None).is_err());
 }
 
 #[test]
@@ -64,7 +64,7 @@ fn rejects_provider_with_unknown_flow() {
     let mut cluster = info();
     cluster.identity_providers[0].flows = vec![Flow::Other("telepathy".into())];
     assert!(matches!(
-        pins_from_discovery(&url("https://a"), &cluster, None),
+        pins_from_discovery(&url("https://a"), &cluster, None, None),
         Err(TrustError::NoIdp { .. })
     ));
 }
