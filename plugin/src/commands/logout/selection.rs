@@ -59,7 +59,7 @@ pub(super) fn recorded_sessions(issuers: &[TrustedIssuer]) -> impl Iterator<Item
     })
 }
 
-/// The sessions of all profiles that have used an issuer. Among the `stored` sessions, this also
+/// The sessions that were used at an issuer, in any profile. Among the `stored` sessions, this also
 /// finds those of an OIDC client that the issuer had earlier.
 pub(super) fn sessions_used_at(
     trusted: &TrustedIssuer,
@@ -67,12 +67,31 @@ pub(super) fn sessions_used_at(
     store: &Store,
     now: OffsetDateTime,
 ) -> Vec<SessionName> {
+    let recorded: Vec<_> = trusted
+        .profiles()
+        .map(|profile| session_name(trusted, profile))
+        .collect();
+
+    // A login on a full disk is not recorded.
+    let has_credential = |name: &SessionName| {
+        *name == session_name(trusted, &name.profile)
+            && matches!(
+                store.load(&trusted.credential_entry(&name.profile)),
+                Ok(Some(_))
+            )
+    };
     let was_used = |name: &SessionName| {
         let copies = store.all(&name.entry()).unwrap_or_default();
-        let mut sessions = copies
+        let sessions: Vec<_> = copies
             .iter()
-            .filter_map(|copy| Session::read_ignoring_age(&copy.secret));
-        sessions.any(|session| {
+            .filter_map(|copy| Session::read_ignoring_age(&copy.secret))
+            .collect();
+        // The keyring may be locked, which the logout then reports.
+        if sessions.is_empty() {
+            return recorded.contains(name);
+        }
+
+        sessions.iter().any(|session| {
             trusted.has_seen(&name.profile, &session.fingerprint())
                 || session
                     .replaced
@@ -81,11 +100,9 @@ pub(super) fn sessions_used_at(
         })
     };
 
-    let recorded = trusted
-        .profiles()
-        .map(|profile| session_name(trusted, profile));
-    recorded
-        .chain(stored.into_iter().filter(was_used))
+    let candidates = recorded.iter().cloned().chain(stored);
+    candidates
+        .filter(|name| was_used(name) || has_credential(name))
         .collect()
 }
 
@@ -128,6 +145,8 @@ pub(super) fn choose_sessions(
     if let Some(url) = &settings.issuer {
         let is_configured = settings.file.issuer_settings(url).is_some();
         return match issuers.iter().find(|trusted| trusted.url == url.as_str()) {
+            // See `sessions_used_at`.
+            Some(_) if scope == Scope::Forget => Ok(BTreeSet::new()),
             Some(trusted) => Ok([session_name(trusted, profile)].into()),
             None if scope == Scope::Forget && is_configured => Ok(BTreeSet::new()),
             None => Err(UsageError::NotLoggedOut(url.clone()).into()),

@@ -73,6 +73,32 @@ async fn revokes_the_sessions_of_all_profiles_and_earlier_clients() {
 }
 
 #[tokio::test]
+async fn keeps_a_session_that_the_issuer_has_not_seen() {
+    for last_login in [None, Some(""), Some("an expired session")] {
+        let mut home = Home::new();
+        home.trust("trial", UNREACHABLE_URL, None, last_login.map(Into::into));
+
+        home.forget(UNREACHABLE_URL).await.unwrap();
+
+        assert!(home.trusted_names().is_empty());
+        let session = home.machine.store.load(&home.entry()).unwrap();
+        assert!(session.is_some(), "{last_login:?}");
+    }
+}
+
+#[tokio::test]
+async fn revokes_an_unrecorded_session_that_has_a_credential() {
+    let mut home = Home::new();
+    let issuer = fake_server(vec![(204, Value::Null)]);
+    home.trust("trial", &issuer.url, Some(&issuer.ca), None);
+    home.store_credential(&issuer.url, 600);
+
+    home.forget(&issuer.url).await.unwrap();
+
+    assert_eq!(issuer.requests.try_iter().count(), 1);
+}
+
+#[tokio::test]
 async fn leaves_nothing_of_an_unreachable_issuer() {
     let mut home = Home::new();
     let issuer = &format!("{UNREACHABLE_URL}/uninstalled");
@@ -123,7 +149,12 @@ async fn fails_if_another_issuer_of_the_session_is_unreachable() {
 #[tokio::test(start_paused = true)]
 async fn keeps_the_trust_while_a_session_remains() {
     let mut home = Home::new();
-    home.trust("trial", UNREACHABLE_URL, None, None);
+    home.trust(
+        "trial",
+        UNREACHABLE_URL,
+        None,
+        Some(home.session.fingerprint()),
+    );
     let locks = Locks::new(home.machine.store.metadata_dir().join("locks"));
     let _renewal = locks.try_acquire(&home.entry(), LockKind::Refresh).unwrap();
 
