@@ -101,7 +101,12 @@ pub fn select(
     emergency_credential: impl Fn(&Invocation) -> Option<ExecCredential>,
 ) -> Result<(Vec<FleetContext>, Vec<String>), Error> {
     let path = connection.kubeconfig.as_ref().map(Path::new);
-    let mut contexts = Config::read(path, resolver.env)?.contexts;
+    let config = Config::read(path, resolver.env)?;
+    for warning in shadowing_warnings(&config, issuers) {
+        Terminal::NON_INTERACTIVE.say(&warning);
+    }
+
+    let mut contexts = config.contexts;
     contexts.retain(|context| is_gatepass(context, issuers));
 
     let names: Vec<_> = contexts
@@ -187,6 +192,30 @@ fn is_gatepass(context: &kubeconfig::Context, issuers: &[String]) -> bool {
         || issuers
             .iter()
             .any(|issuer| same_url(issuer, cluster.server()))
+}
+
+/// Names each Gatepass cluster that no context reaches, because another entry has taken its name.
+fn shadowing_warnings(config: &Config, issuers: &[String]) -> Vec<String> {
+    let is_reached = |server| {
+        config.contexts.iter().any(|context| {
+            same_url(context.cluster.server(), server) && is_gatepass(context, issuers)
+        })
+    };
+
+    let mut warnings = Vec::new();
+    for entry in &config.shadowed {
+        let server = entry.cluster.server();
+        if is_gatepass(entry, issuers) && !is_reached(server) {
+            warnings.push(format!(
+                "kubectl-gatepass: WARNING: {} is skipped, because the kubeconfig has the name {} \
+                 more than once, and only its first entry is used\n  next: rename or delete one \
+                 of the entries, and run the command again",
+                Escaped(server),
+                Escaped(&entry.name)
+            ));
+        }
+    }
+    warnings
 }
 
 /// The names given with `--contexts`. Fails if one of them is not among `known`.

@@ -41,6 +41,7 @@ impl Contexts {
         let config = context.map(|context| Config {
             current_context: Some(context.name.clone()),
             contexts: vec![context],
+            ..Config::default()
         });
         Self::from_config(config, None, system)
     }

@@ -28,6 +28,9 @@ pub struct Config {
     pub(crate) current_context: Option<String>,
     /// Sorted by name.
     pub(crate) contexts: Vec<Context>,
+    /// The contexts and clusters that are ignored, because an earlier entry has the same name. A
+    /// cluster appears as a context of that name, without a user.
+    pub(crate) shadowed: Vec<Context>,
 }
 
 /// A context and the entries that it refers to. A missing entry is empty.
@@ -187,21 +190,33 @@ impl Config {
             users.extend(file.users.into_iter().map(|entry| (entry.name, entry.user)));
         }
 
-        let clusters: BTreeMap<_, _> = effective_entries(clusters).collect();
+        let (clusters, shadowed_clusters) = split_entries(clusters);
+        let (contexts, shadowed_contexts) = split_entries(contexts);
+        let clusters = BTreeMap::from_iter(clusters);
         let users: BTreeMap<_, _> = effective_entries(users).collect();
-        let contexts: BTreeMap<_, _> = effective_entries(contexts).collect();
+        let contexts = BTreeMap::from_iter(contexts);
 
-        let contexts = contexts.into_iter().map(|(name, entry)| Context {
+        let resolve = |(name, entry): (String, ContextEntry)| Context {
             name,
             namespace: entry.namespace,
             cluster: clusters.get(&entry.cluster).cloned().unwrap_or_default(),
             cluster_name: entry.cluster,
             user: users.get(&entry.user).cloned().unwrap_or_default(),
             other: entry.other,
-        });
+        };
+        let shadowed_contexts = shadowed_contexts.into_iter().map(resolve);
+        let shadowed_clusters = shadowed_clusters
+            .into_iter()
+            .map(|(name, cluster)| Context {
+                name,
+                cluster,
+                ..Context::default()
+            });
+
         Self {
             current_context,
-            contexts: contexts.collect(),
+            contexts: contexts.into_iter().map(resolve).collect(),
+            shadowed: shadowed_contexts.chain(shadowed_clusters).collect(),
         }
     }
 
@@ -248,10 +263,19 @@ impl File {
 pub fn effective_entries<N: Clone + Ord, T>(
     entries: impl IntoIterator<Item = (N, T)>,
 ) -> impl Iterator<Item = (N, T)> {
+    split_entries(entries).0.into_iter()
+}
+
+type Entries<N, T> = Vec<(N, T)>;
+
+/// Returns the [`effective_entries`] and the others.
+fn split_entries<N: Clone + Ord, T>(
+    entries: impl IntoIterator<Item = (N, T)>,
+) -> (Entries<N, T>, Entries<N, T>) {
     let mut seen = BTreeSet::new();
     entries
         .into_iter()
-        .filter(move |(name, _)| seen.insert(name.clone()))
+        .partition(|(name, _)| seen.insert(name.clone()))
 }
 
 /// To kubectl, null and the empty string mean that a member is not set, except in an extension.

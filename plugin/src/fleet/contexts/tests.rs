@@ -104,3 +104,37 @@ fn ignores_other_plugins() {
     assert!(is_selected("exec kubectl gatepass get-credential"));
     assert!(!is_selected("aws eks get-token --cluster-name gatepass"));
 }
+
+#[test]
+fn warns_if_a_repeated_name_hides_a_gatepass_cluster() {
+    let [eu, us, unrelated] = ["https://eu.test", "https://us.test", "https://kind.test"];
+    for (context, cluster, server, repeated_name) in [
+        ("prod", "us", us, Some("prod")),
+        ("other", "eu", us, Some("eu")),
+        ("other", "us", us, None),
+        ("prod", "eu", eu, None),
+        ("prod", "kind", unrelated, None),
+    ] {
+        let config = json!({
+            "contexts": [
+                {"name": "prod", "context": {"cluster": "eu"}},
+                {"name": context, "context": {"cluster": cluster}},
+            ],
+            "clusters": [
+                {"name": "eu", "cluster": {"server": eu}},
+                {"name": cluster, "cluster": {"server": server}},
+            ],
+        });
+        let config = Config::parse(&config.to_string()).unwrap();
+
+        let warnings = shadowing_warnings(&config, &[eu.into(), us.into()]).concat();
+
+        match repeated_name {
+            Some(name) => {
+                assert!(warnings.contains(&format!("{us} is skipped")), "{warnings}");
+                assert!(warnings.contains(&format!("name {name} ")), "{warnings}");
+            }
+            None => assert_eq!(warnings, ""),
+        }
+    }
+}
