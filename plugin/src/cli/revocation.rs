@@ -30,8 +30,9 @@ pub struct RevokeArgs {
     /// Also block new logins until the revocation expires or is undone
     #[arg(long, conflicts_with_all = ["session", "credential_id", "certificate"])]
     pub block: bool,
-    /// With --user and --block, also block this account from another cluster; the commands that
-    /// retry failed clusters include it
+    /// Also block this account at the identity provider, so that the user cannot escape the block
+    /// by changing their username. Requires --user and --block. You do not write this value
+    /// yourself: if a block fails in some clusters, `revoke` prints a retry command with it
     #[arg(
         long = "account",
         value_name = "SUBJECT_ID,PROVIDER,UID",
@@ -46,9 +47,10 @@ pub struct RevokeArgs {
     /// Reason to show to the user; visible to anyone who can list revocations
     #[arg(long, value_name = "TEXT")]
     pub reason: Option<String>,
-    /// Succeed even if the issuer has seen the name in another case, with another prefix, or with
-    /// or without @domain, because that is another user; also accept a name with invisible
-    /// characters, or with spaces or quotes around it
+    /// Confirm that you mean the name exactly as you typed it. Without this flag, revoking `alice`
+    /// exits with 1 if the issuer has seen `Alice`, `oidc:alice` or `alice@example.com`, because
+    /// that may be the same user, who would keep their access. The flag also allows a name that
+    /// looks like a mistake, such as one with surrounding spaces or invisible characters
     #[arg(long)]
     pub exact: bool,
     /// Fail if no selected cluster has seen the target; the revocation is still created
