@@ -434,6 +434,8 @@ pub enum OutputFormat {
 
 #[cfg(test)]
 mod tests {
+    use clap::error::ErrorKind;
+
     use super::*;
 
     #[test]
@@ -495,6 +497,41 @@ mod tests {
             &["https://i", "--profile=p"],
         ] {
             assert!(!is_valid(args), "{args:?}");
+        }
+    }
+
+    #[test]
+    fn unknown_flag_before_the_program_of_lend_is_a_usage_error() {
+        for args in [
+            "--contxt staging -- true",
+            "--contxt=a true",
+            "-x true",
+            "-A",
+        ] {
+            let line = format!("kubectl-gatepass lend --read {args}");
+
+            let error = Cli::try_parse_from(line.split(' ')).unwrap_err();
+
+            assert_eq!(error.kind(), ErrorKind::UnknownArgument, "{args}");
+        }
+    }
+
+    #[test]
+    fn flags_after_the_program_of_lend_belong_to_the_program() {
+        for args in [
+            "kubectl --kubeconfig f -n shop --help",
+            "kubectl -A -- ls -l",
+            "env -- true",
+            "-- -program --context c",
+        ] {
+            let line = format!("kubectl-gatepass lend --read {args}");
+
+            let Command::Lend(lend) = Cli::try_parse_from(line.split(' ')).unwrap().command else {
+                panic!("not a lend command")
+            };
+
+            let program: Vec<_> = args.trim_start_matches("-- ").split(' ').collect();
+            assert_eq!(lend.program, program);
         }
     }
 

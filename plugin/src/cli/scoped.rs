@@ -59,11 +59,7 @@ pub struct LendArgs {
     pub cluster: ContextArgs,
     /// Program to run; if omitted, the command creates a credential directory to mount into a
     /// container
-    #[arg(
-        trailing_var_arg = true,
-        allow_hyphen_values = true,
-        value_name = "PROGRAM"
-    )]
+    #[arg(trailing_var_arg = true, value_name = "PROGRAM")]
     pub program: Vec<OsString>,
 }
 
