@@ -110,6 +110,8 @@ pub enum Command {
         /// Log out of the session that this kubeconfig context uses
         #[arg(long, value_name = "NAME", conflicts_with_all = ["issuer", "profile", "all"])]
         context: Option<String>,
+        #[command(flatten)]
+        kubeconfig: KubeconfigArgs,
     },
     /// Run ssh and let kubectl on the remote host use your session
     ///
@@ -187,6 +189,22 @@ pub enum Command {
 }
 
 impl Command {
+    /// The value in [`KubeconfigArgs`]. To kubectl, an empty value is the same as none.
+    pub fn kubeconfig(&self) -> Option<&str> {
+        let args = match self {
+            Self::Login(args) => &args.kubeconfig,
+            Self::Logout { kubeconfig, .. } => kubeconfig,
+            Self::Status(args) => &args.kubeconfig,
+            Self::Doctor(args) => &args.kubeconfig,
+            Self::Lend(args) => &args.cluster.kubeconfig,
+            Self::Sudo(args) => &args.cluster.kubeconfig,
+            Self::Approve(args) => &args.cluster.kubeconfig,
+            Self::Requests(args) => &args.cluster.kubeconfig,
+            _ => return None,
+        };
+        args.path.as_deref().filter(|path| !path.is_empty())
+    }
+
     /// Returns the command's name if a kubeconfig must not run it. A malicious kubeconfig could
     /// otherwise use these commands to trust an issuer, log the user out or revoke access.
     pub fn forbidden_in_kubeconfig(&self) -> Option<&'static str> {
@@ -211,6 +229,14 @@ impl Command {
             Self::GetCredential(_) | Self::RenewStreams(_) | Self::Version { .. } => None,
         }
     }
+}
+
+// This is not a global flag, because other processes recognize `lend` by its first argument.
+#[derive(Clone, Debug, Default, Args)]
+pub struct KubeconfigArgs {
+    /// Path to the kubeconfig file
+    #[arg(long = "kubeconfig", value_name = "FILE")]
+    pub path: Option<String>,
 }
 
 /// The options that select an issuer and a profile. A kubeconfig may set them.
@@ -275,6 +301,8 @@ pub struct LoginArgs {
         conflicts_with_all = ["issuer", "issuer_ca", "profile", "replaces"]
     )]
     pub context: Option<String>,
+    #[command(flatten)]
+    pub kubeconfig: KubeconfigArgs,
     /// PEM file with the CA that signed the issuer's serving certificate [default: the system's
     /// CAs]
     #[arg(long, value_name = "FILE")]
@@ -402,6 +430,8 @@ pub struct StatusArgs {
     #[arg(long, value_name = "NAME")]
     pub context: Option<String>,
     #[command(flatten)]
+    pub kubeconfig: KubeconfigArgs,
+    #[command(flatten)]
     pub format: FormatArgs,
 }
 
@@ -410,6 +440,8 @@ pub struct DoctorArgs {
     /// Check only this kubeconfig context and its issuer [default: all contexts]
     #[arg(long, value_name = "NAME")]
     pub context: Option<String>,
+    #[command(flatten)]
+    pub kubeconfig: KubeconfigArgs,
     #[command(flatten)]
     pub format: FormatArgs,
 }

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use gatepass_client::config::settings::Environment;
 use gatepass_client::text::escape::{Escaped, argument};
 use gatepass_client::text::hints::contexts_flags;
 
@@ -65,6 +66,7 @@ impl CommandLine {
         let needs_role = !roles.is_empty();
         let sudo = Self::new("sudo")
             .option("context", Some(context))
+            .option("kubeconfig", connection.kubeconfig.as_ref())
             .option("role", needs_role.then_some("ROLE"));
 
         let mut prefix = String::new();
@@ -73,12 +75,6 @@ impl CommandLine {
                 "replace ROLE with one of {}, and run: ",
                 Escaped(roles.join(", "))
             );
-        }
-
-        // Set `KUBECONFIG`, because `sudo` has no `--kubeconfig` flag, and the same context name
-        // may refer to a different cluster in the default kubeconfig.
-        if let Some(path) = &connection.kubeconfig {
-            prefix += &format!("KUBECONFIG={} ", argument(path, "<FILE>"));
         }
 
         format!("{prefix}{} --reason WHY -- {}", sudo.0, self.0)
@@ -90,6 +86,29 @@ pub fn connection_flags(connection: &ConnectionArgs) -> String {
     CommandLine(String::new()).with_connection(connection).0
 }
 
+/// Adds the user's `--kubeconfig` to the commands in a hint, which would otherwise act on another
+/// kubeconfig. Most hints come from code that knows nothing of the command line.
+pub fn repeat_kubeconfig(hint: String, env: &Environment) -> String {
+    const COMMANDS: [&str; 10] = [
+        "kubectl gatepass doctor",
+        "kubectl gatepass lend",
+        "kubectl gatepass login",
+        "kubectl gatepass logout",
+        "kubectl gatepass setup",
+        "kubectl gatepass status",
+        "kubectl gatepass sudo",
+        "kubectl config get-contexts",
+        " auth whoami",
+        // The colon excludes the program of `lend` or `sudo`, which gets its own kubeconfig.
+        ": kubectl get pods",
+    ];
+
+    let flag = CommandLine(String::new()).option("kubeconfig", env.kubeconfig_flag.as_ref());
+    COMMANDS.iter().fold(hint, |hint, command| {
+        hint.replace(command, &format!("{command}{flag}"))
+    })
+}
+
 impl fmt::Display for CommandLine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
@@ -99,6 +118,24 @@ impl fmt::Display for CommandLine {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn hint_repeats_kubeconfig_except_for_a_scoped_program() {
+        let mut env = Environment::default();
+        env.kubeconfig_flag = Some("my file".into());
+
+        for hint in [
+            "run: kubectl gatepass status FLAG; or: kubectl gatepass logout FLAG --all",
+            "to log in, run: kubectl --context prod auth whoami FLAG",
+            "run: kubectl gatepass lend FLAG --read -- kubectl get pods",
+            "ask your platform team to run: kubectl gatepass revoke --user NAME",
+        ] {
+            assert_eq!(
+                repeat_kubeconfig(hint.replace(" FLAG", ""), &env),
+                hint.replace("FLAG", r#"--kubeconfig="my file""#)
+            );
+        }
+    }
 
     #[test]
     fn unquotable_value_becomes_invalid_placeholder() {

@@ -2,7 +2,8 @@
 //!
 //! [`kubectl`] runs kubectl, and [`kubeconfig`] reads its configuration from its [`locations`].
 //! [`context`] finds the contexts that use Gatepass, and [`target`] decides what each one means.
-//! [`api`] calls a server's [`endpoint`] without kubectl.
+//! [`api`] calls a server's [`endpoint`] without kubectl. [`nesting`] handles a kubectl that is a
+//! script, and calls the plugin.
 
 pub mod api;
 pub mod context;
@@ -10,4 +11,5 @@ pub mod endpoint;
 pub mod kubeconfig;
 pub mod kubectl;
 pub mod locations;
+pub mod nesting;
 pub mod target;

@@ -67,8 +67,10 @@ use gatepass_client::os::paths::Paths;
 use gatepass_client::os::platform::{HOME, detach, reexec_as_home_owner};
 use gatepass_client::os::runtime::block_on;
 use gatepass_client::os::terminal::{self, Terminal};
+use gatepass_client::text::document::expand_tilde;
 
 use crate::cli::{Command, ContextArgs, LoginArgs, LogoutArgs, SetupArgs, StatusArgs};
+use crate::command_line::repeat_kubeconfig;
 use crate::commands::setup::fleet::FleetSetup;
 use crate::commands::{
     completion, doctor, get_credential, lend, login, logout, renew_streams, revocation, setup,
@@ -76,7 +78,8 @@ use crate::commands::{
 };
 use crate::error::UsageError;
 use crate::kubernetes::context::{self, Contexts};
-use crate::kubernetes::kubeconfig::Unconfirmed;
+use crate::kubernetes::kubeconfig::{Unconfirmed, require_named_file};
+use crate::kubernetes::nesting;
 use crate::kubernetes::target::Target;
 use crate::scoped::gateway::Gateway;
 use crate::system::System;
@@ -87,7 +90,7 @@ pub use crate::kubernetes::kubeconfig::Config as Kubeconfig;
 /// Parses the command line, runs the command and returns the exit code.
 pub fn main() -> ExitCode {
     let args: Vec<_> = std::env::args_os().collect();
-    let env = Environment::new(std::env::vars_os());
+    let mut env = Environment::new(std::env::vars_os());
     if args
         .first()
         .is_some_and(|name| completion::is_completer(name))
@@ -97,15 +100,18 @@ pub fn main() -> ExitCode {
     }
 
     let command = cli::parse(&args);
+    // A shell does not expand the tilde in `--kubeconfig=~/file`.
+    env.kubeconfig_flag = command
+        .kubeconfig()
+        .map(|path| expand_tilde(Path::new(path)).display().to_string());
+
     let Err(error) = run(command, &env, &mut io::stdout().lock()) else {
         return ExitCode::SUCCESS;
     };
 
     if !error.is_silent() {
-        terminal::show_error(&format!(
-            "kubectl-gatepass: {}",
-            with_hint(&error, error.hint())
-        ));
+        let hint = error.hint().map(|hint| repeat_kubeconfig(hint, &env));
+        terminal::show_error(&format!("kubectl-gatepass: {}", with_hint(&error, hint)));
     }
     ExitCode::from(error.exit_code())
 }
@@ -117,6 +123,8 @@ fn run(command: Command, env: &Environment, out: &mut impl Write) -> Result<(), 
     {
         return Err(UsageError::ForbiddenInKubeconfig(command).into());
     }
+    nesting::refuse_recursion(&command, env, out)?;
+    require_named_file(env)?;
 
     let ui = &Terminal::INTERACTIVE;
 
@@ -128,7 +136,9 @@ fn run(command: Command, env: &Environment, out: &mut impl Write) -> Result<(), 
         }
         Command::Setup(args) => run_setup(&args, env, out),
         Command::Login(args) => run_login(&args, &system(env)?),
-        Command::Logout { args, context } => run_logout(&args, context.as_deref(), &system(env)?),
+        Command::Logout { args, context, .. } => {
+            run_logout(&args, context.as_deref(), &system(env)?)
+        }
         Command::Status(args) => run_status(&args, &system(env)?, out),
         Command::Doctor(args) => {
             let system = &system(env)?;

@@ -222,6 +222,14 @@ pub struct ConnectionArgs {
 }
 
 impl ConnectionArgs {
+    pub fn new(context: Option<&str>, kubeconfig: Option<&str>) -> Self {
+        Self {
+            context: context.map(str::to_owned),
+            kubeconfig: kubeconfig.map(str::to_owned),
+            ..Self::default()
+        }
+    }
+
     /// The name and value of each option that is set.
     pub fn options(&self) -> impl Iterator<Item = (&str, &String)> {
         let options = [

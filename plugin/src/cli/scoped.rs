@@ -7,7 +7,7 @@ use clap::Args;
 use gatepass_api::parse_namespace;
 use gatepass_client::text::duration;
 
-use super::{OutputFormat, SelectionArgs};
+use super::{KubeconfigArgs, OutputFormat, SelectionArgs};
 
 /// Selects the cluster for a command.
 #[derive(Clone, Debug, Args)]
@@ -15,6 +15,8 @@ pub struct ContextArgs {
     /// Kubeconfig context to use [default: the current context]
     #[arg(long, value_name = "NAME")]
     pub context: Option<String>,
+    #[command(flatten)]
+    pub kubeconfig: KubeconfigArgs,
 }
 
 /// The limits of the read-only access that `lend` or `ssh --read` delegates.

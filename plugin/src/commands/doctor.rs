@@ -34,6 +34,7 @@ use unused::UnusedIssuers;
 use crate::break_glass::health::KitHealth;
 use crate::break_glass::session::EmergencySessionStore;
 use crate::cli::{DoctorArgs, OutputFormat};
+use crate::command_line::repeat_kubeconfig;
 use crate::error::ChecksFailed;
 use crate::kubernetes::context::Contexts;
 use crate::kubernetes::kubeconfig::Config;
@@ -189,6 +190,7 @@ async fn run_checks(
         sessions: &sessions,
         store: store.as_ref(),
         certificate_gateways: &certificate_gateways,
+        kubeconfig_flag: env.kubeconfig_flag.as_deref(),
         search_path: env.var("PATH").unwrap_or_default(),
     };
 
@@ -222,6 +224,9 @@ async fn run_checks(
         )],
     });
 
+    for result in &mut results {
+        result.hint = result.hint.take().map(|hint| repeat_kubeconfig(hint, env));
+    }
     results
 }
 

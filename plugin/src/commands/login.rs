@@ -18,6 +18,7 @@ use gatepass_client::store;
 use crate::cli::LoginArgs;
 use crate::error::UsageError;
 use crate::kubernetes::context::Contexts;
+use crate::kubernetes::locations::has_inherited_pipe;
 use crate::kubernetes::target::Target;
 use crate::output::in_words;
 use crate::system::System;
@@ -119,7 +120,7 @@ fn describe_session(session: &NewSession, settings: &Settings, clock: &dyn Clock
 }
 
 /// Reads the contexts for [`select`]. Without `--context`, this waits for kubectl only if its
-/// current context decides between several issuers.
+/// current context decides between several issuers, or is in `--kubeconfig` or a pipe.
 pub fn contexts(args: &LoginArgs, system: &System<'_>) -> Result<Contexts, Error> {
     let options = args.target();
     if args.context.is_some() || options.issuer.is_some() {
@@ -128,7 +129,8 @@ pub fn contexts(args: &LoginArgs, system: &System<'_>) -> Result<Contexts, Error
 
     let settings = system.read_settings(&options)?;
     let trusted = TrustedIssuersFile::new(system.paths.state_dir());
-    if settings.issuer.is_none() && trusted.all()?.len() > 1 {
+    let has_choice = settings.issuer.is_none() && trusted.all()?.len() > 1;
+    if has_choice || system.env.kubeconfig_flag.is_some() || has_inherited_pipe(system.env) {
         return Contexts::load_current(system);
     }
     Contexts::read(None, system)
@@ -150,7 +152,11 @@ pub fn select(
 
     let current = contexts.selected();
     let settings = system.read_settings(&options)?;
-    let issuer = match settings.issuer {
+    // If this issuer is not trusted, the login must fail rather than go to another cluster.
+    let named_issuer = current
+        .filter(|_| system.env.kubeconfig_flag.is_some())
+        .and_then(|current| current.settings.issuer.clone());
+    let issuer = match settings.issuer.or(named_issuer) {
         Some(issuer) => issuer.to_string(),
         None => default_issuer(current, &settings.file, &system.paths)?,
     };

@@ -23,6 +23,7 @@ use gatepass_client::text::escape::Escaped;
 pub use selection::Scope;
 use selection::{choose_sessions, fallback_session, recorded_sessions, sessions_used_at};
 
+use crate::command_line::repeat_kubeconfig;
 use crate::kubernetes::context::Contexts;
 use crate::system::System;
 
@@ -63,6 +64,7 @@ pub async fn logout(
 ) -> Result<(), Error> {
     let result = end_sessions(scope, contexts, settings, system).await;
     for access in remaining::describe(settings, &system.paths, system.clock.now()) {
+        let access = repeat_kubeconfig(access, system.env);
         system.ui.say(&format!("kubectl-gatepass: {access}"));
     }
     result

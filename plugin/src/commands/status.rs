@@ -22,6 +22,7 @@ use time::{Duration, OffsetDateTime};
 
 use crate::break_glass::session::EmergencySessionStore;
 use crate::cli::OutputFormat;
+use crate::command_line::repeat_kubeconfig;
 use crate::kubernetes::context::Contexts;
 use crate::output::print;
 use crate::system::System;
@@ -150,7 +151,13 @@ pub fn status(
             tracing::warn!("{warning}");
         }
 
-        text::print_rows(&rows, &sessions.open, contexts.current.as_ref(), out)?;
+        text::print_rows(
+            &rows,
+            &sessions.open,
+            contexts.current.as_ref(),
+            system.env,
+            out,
+        )?;
         text::print_break_glass(paths, now, out)
     })
 }

@@ -446,7 +446,7 @@ mod tests {
             r#"kubectl gatepass revoke --user="-a b" --block"#,
             "1970-01-01T00:00:00Z",
         );
-        let sudo = "KUBECONFIG=file kubectl gatepass sudo --context=b --reason WHY";
+        let sudo = "kubectl gatepass sudo --context=b --kubeconfig=file --reason WHY";
         let retry_flags = r#"--kubeconfig=file --as=admin --contexts="b,c" --output=json"#;
         let expected = json!({
             "command": command,

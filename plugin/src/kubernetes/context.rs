@@ -22,17 +22,18 @@ pub struct Contexts {
 }
 
 impl Contexts {
-    /// Asks kubectl. Fails only if the `named` context cannot be used.
+    /// Asks kubectl. Fails only if the `named` context, or the file in `--kubeconfig`, is unusable.
     pub fn load(named: Option<&str>, system: &System<'_>) -> Result<Self, Error> {
         Self::from_config(block_on(Config::load(named, system.env))?, named, system)
     }
 
-    /// Like [`Self::load`], but waits for neither kubectl nor a pipe unless a context is `named`.
+    /// Like [`Self::load`], but waits for neither kubectl nor a pipe unless the user has named a
+    /// context or a file.
     pub fn read(named: Option<&str>, system: &System<'_>) -> Result<Self, Error> {
-        match named {
-            Some(_) => Self::load(named, system),
-            None => Self::from_config(Config::read_regular_files(system.env), None, system),
+        if Config::is_required(named, system.env) {
+            return Self::load(named, system);
         }
+        Self::from_config(Config::read_regular_files(system.env), None, system)
     }
 
     /// Only the context that kubectl uses, which a script named kubectl may choose itself.
@@ -54,7 +55,8 @@ impl Contexts {
         let file = &system.read_config_file()?;
         let resolver = Resolver::new(system, file);
         let config = match config {
-            Err(error) if named.is_none() => {
+            Err(KubeconfigError::NoCurrentContext) => return Ok(Self::default()),
+            Err(error) if !Config::is_required(named, system.env) => {
                 tracing::info!(%error, "continuing without the kubeconfig");
                 return Ok(Self::default());
             }

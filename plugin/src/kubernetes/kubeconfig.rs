@@ -256,6 +256,16 @@ impl File {
     }
 }
 
+/// As in kubectl, the file in `--kubeconfig` must exist, unlike those in `KUBECONFIG`.
+pub fn require_named_file(env: &Environment) -> Result<(), KubeconfigError> {
+    if let Some(path) = &env.kubeconfig_flag
+        && let Err(error) = Path::new(path).metadata()
+    {
+        return Err(KubeconfigError::Unreadable(path.into(), error.to_string()));
+    }
+    Ok(())
+}
+
 /// Keeps the first entry of each name, as kubectl does when it merges files.
 ///
 /// kubectl refuses a file that repeats a name. Here its first entry wins instead, so that such a

@@ -13,9 +13,11 @@ use futures_util::future::join;
 use gatepass_client::os::runtime::block_on;
 use gatepass_client::os::terminal::dialog::RELAY_VARIABLE;
 use gatepass_client::text::escape::Escaped;
+use serde_json::{Deserializer, Value};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::process::{Child, Command};
 
+use super::nesting;
 use crate::cli::ConnectionArgs;
 
 /// How long to keep reading after kubectl has exited. A process that it leaves behind, such as a
@@ -45,6 +47,10 @@ pub(crate) enum KubectlError {
 }
 
 impl KubectlError {
+    pub(crate) fn from_stderr(stderr: &[u8]) -> Self {
+        Self::Failed(String::from_utf8_lossy(stderr).trim().to_owned())
+    }
+
     pub(crate) fn failure(&self) -> Failure {
         match self {
             Self::Spawn(_) => Failure::NotInstalled,
@@ -64,21 +70,8 @@ pub(crate) fn run(
         .map_err(|error| KubectlError::Spawn(io::Error::other(error)))?
 }
 
-/// Runs kubectl in a context, without the terminal, and returns its output.
+/// Runs kubectl without the terminal, and returns its output.
 pub(crate) async fn query(
-    context: &str,
-    args: &[&str],
-    timeout: Duration,
-) -> Result<Vec<u8>, KubectlError> {
-    let connection = ConnectionArgs {
-        context: Some(context.into()),
-        ..ConnectionArgs::default()
-    };
-    query_with(&connection, args, timeout).await
-}
-
-/// Like [`query`], with any connection flags.
-pub(crate) async fn query_with(
     connection: &ConnectionArgs,
     args: &[&str],
     timeout: Duration,
@@ -86,6 +79,26 @@ pub(crate) async fn query_with(
     tokio::time::timeout(timeout, run_with_retry(connection, args, Show::Nothing))
         .await
         .map_err(|_| KubectlError::Timeout(timeout))?
+}
+
+/// Runs a [`command`] that asks kubectl about itself, and contacts no cluster.
+pub(crate) async fn inspect(
+    kubectl: &mut Command,
+    timeout: Duration,
+) -> Result<Output, KubectlError> {
+    kubectl.env(nesting::INSPECTION_VARIABLE, "true");
+    tokio::time::timeout(timeout, execute(kubectl, Show::Nothing))
+        .await
+        .map_err(|_| KubectlError::Timeout(timeout))?
+}
+
+/// Finds kubectl's JSON object among whatever else a script prints, such as a banner.
+pub(crate) fn find_json(stdout: &[u8], is_expected: impl Fn(&Value) -> bool) -> Option<Value> {
+    let parse = |text| Deserializer::from_slice(text).into_iter().next()?.ok();
+    (0..stdout.len())
+        .filter(|&start| stdout[start] == b'{')
+        .filter_map(|start| parse(&stdout[start..]))
+        .find(is_expected)
 }
 
 /// After a 401, kubectl lets the plugin renew the credential, but does not repeat the request.
@@ -108,22 +121,40 @@ async fn run_once(
     args: &[&str],
     show: Show,
 ) -> Result<Vec<u8>, KubectlError> {
+    let mut kubectl = command(connection, args);
+    kubectl.env(nesting::request_variable(), "true");
+
+    let output = execute(&mut kubectl, show).await?;
+    if !output.status.success() {
+        return Err(KubectlError::from_stderr(&output.stderr));
+    }
+    Ok(output.stdout)
+}
+
+pub(crate) fn command(connection: &ConnectionArgs, args: &[&str]) -> Command {
+    // Each flag is a single argument, so that kubectl cannot parse a value as another flag.
+    let flags = connection
+        .options()
+        .map(|(name, value)| format!("--{name}={value}"));
+    let (command, args) = args.split_first().expect("kubectl has a command");
+
+    let mut kubectl = Command::new("kubectl");
+    kubectl
+        .args(flags)
+        .arg(command)
+        .args(built_in_defaults(command))
+        .args(args);
+    kubectl
+}
+
+async fn execute(kubectl: &mut Command, show: Show) -> Result<Output, KubectlError> {
     let (stdin, stdout) = match show {
         Show::Everything => (Stdio::inherit(), Stdio::inherit()),
         Show::Messages => (Stdio::inherit(), Stdio::piped()),
         Show::Nothing => (Stdio::null(), Stdio::piped()),
     };
 
-    // Each flag is a single argument, so that kubectl cannot parse a value as another flag.
-    let flags = connection
-        .options()
-        .map(|(name, value)| format!("--{name}={value}"));
-    let (command, args) = args.split_first().expect("kubectl has a command");
-    let child = Command::new("kubectl")
-        .args(flags)
-        .arg(command)
-        .args(built_in_defaults(command))
-        .args(args)
+    let child = kubectl
         .env(RELAY_VARIABLE, io::stderr().is_terminal().to_string())
         .stdin(stdin)
         .stdout(stdout)
@@ -134,14 +165,9 @@ async fn run_once(
         .spawn()
         .map_err(KubectlError::Spawn)?;
 
-    let output = wait_for_exit(child, show)
+    wait_for_exit(child, show)
         .await
-        .map_err(KubectlError::Spawn)?;
-    if !output.status.success() {
-        let messages = String::from_utf8_lossy(&output.stderr);
-        return Err(KubectlError::Failed(messages.trim().to_owned()));
-    }
-    Ok(output.stdout)
+        .map_err(KubectlError::Spawn)
 }
 
 /// Collects kubectl's output. Shows its messages as they arrive, because they may prompt for a

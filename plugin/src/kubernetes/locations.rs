@@ -8,7 +8,7 @@ use gatepass_client::text::document::expand_tilde;
 
 /// The kubeconfig's files, in order of precedence. `path` is the value of `--kubeconfig`.
 pub fn kubeconfig_files(path: Option<&Path>, env: &Environment) -> Vec<PathBuf> {
-    if let Some(path) = path {
+    if let Some(path) = path.or(env.kubeconfig_flag.as_deref().map(Path::new)) {
         return vec![expand_tilde(path)];
     }
 
@@ -27,6 +27,14 @@ pub fn is_special_file(path: &Path) -> bool {
         .metadata()
         .is_ok_and(|found| !found.is_file() && !found.is_dir());
     is_special && path != Path::new("/dev/null")
+}
+
+/// Whether a kubeconfig comes from a shell's `<(command)`. Unlike a named pipe, that has a writer.
+pub fn has_inherited_pipe(env: &Environment) -> bool {
+    let paths = kubeconfig_files(None, env);
+    paths
+        .iter()
+        .any(|path| path.starts_with("/dev/fd") || path.starts_with("/proc/self/fd"))
 }
 
 /// The path of a file in the `.kube` directory. On Windows, there are up to three home directories,

@@ -1,5 +1,8 @@
 //! kubectl decides what a context is, and a command needs only the parts of it that it uses.
 
+mod flag;
+mod scripts;
+
 use std::fs;
 
 use harness::client::machine::{CommandOutput, Machine, kubeconfig};
@@ -29,6 +32,13 @@ fn wrap_kubectl(machine: &Machine, body: &str) {
     let real = control_plane("kubectl");
     let script = format!("#!/bin/sh\nreal='{}'\n{body}\n", real.display());
     install_script(&machine.dir.join("bin/kubectl"), &script);
+}
+
+/// Writes `../staging`, a copy of the kubeconfig in which that context is current.
+fn write_staging_file(machine: &Machine) {
+    let mut config = machine.read_kubeconfig();
+    config["current-context"] = "staging".into();
+    write_atomically(&machine.dir.join("staging"), &config.to_string());
 }
 
 /// Replaces the inline CA of `prod` with another setting.
@@ -234,6 +244,34 @@ fn login_and_logout_do_not_read_a_pipe() {
         alice
             .run(command.args(["120", "kubectl-gatepass"]).args(args))
             .expect_ok();
+    }
+}
+
+#[test]
+fn login_uses_the_profile_of_a_piped_kubeconfig() {
+    let (_world, alice) = start("piped-profile");
+
+    for (profile, line) in [
+        (
+            "first",
+            "env KUBECONFIG=<(cat ../kubeconfig) kubectl-gatepass login",
+        ),
+        (
+            "second",
+            "kubectl-gatepass login --kubeconfig <(cat ../kubeconfig)",
+        ),
+    ] {
+        let mut config = alice.read_kubeconfig();
+        config["users"][0]["user"]["exec"]["args"] =
+            json!(["get-credential", "--profile", profile]);
+        alice.write_kubeconfig(&config);
+
+        alice
+            .run(alice.command("bash").args(["-c", line]))
+            .expect_ok();
+
+        let status = alice.gatepass(&["status", "--context=prod"]).stdout;
+        assert!(status.starts_with("Logged in"), "{line}: {status}");
     }
 }
 

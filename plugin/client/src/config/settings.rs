@@ -53,7 +53,12 @@ fn is_forbidden_in_kubeconfig(variable: &str) -> bool {
 
 /// A snapshot of the process's environment variables.
 #[derive(Clone, Default)]
-pub struct Environment(BTreeMap<String, String>);
+pub struct Environment {
+    vars: BTreeMap<String, String>,
+    /// The value of `--kubeconfig`. It is kept here so that it overrides `KUBECONFIG` wherever a
+    /// command reads the kubeconfig.
+    pub kubeconfig_flag: Option<String>,
+}
 
 impl Environment {
     /// Skips variables that are not UTF-8.
@@ -66,26 +71,33 @@ impl Environment {
             }
             Some((name, value.into_string().ok()?))
         };
-        Self(vars.into_iter().filter_map(to_utf8).collect())
+        Self {
+            vars: vars.into_iter().filter_map(to_utf8).collect(),
+            kubeconfig_flag: None,
+        }
     }
 
     /// A copy with these variables added or replaced.
     pub fn with<'a>(&self, vars: impl Iterator<Item = (&'a str, &'a str)>) -> Self {
-        let mut merged = self.0.clone();
-        merged.extend(vars.map(|(name, value)| (name.to_owned(), value.to_owned())));
-        Self(merged)
+        let mut merged = self.clone();
+        merged
+            .vars
+            .extend(vars.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        merged
     }
 
     /// A copy without the variables that [`Settings::for_kubectl`] refuses.
     pub fn without_forbidden(&self) -> Self {
-        let mut allowed = self.0.clone();
-        allowed.retain(|name, _| !is_forbidden_in_kubeconfig(name));
-        Self(allowed)
+        let mut allowed = self.clone();
+        allowed
+            .vars
+            .retain(|name, _| !is_forbidden_in_kubeconfig(name));
+        allowed
     }
 
     /// The value of a variable; `None` if it is missing or empty.
     pub fn var(&self, name: &str) -> Option<&str> {
-        self.0
+        self.vars
             .get(name)
             .map(String::as_str)
             .filter(|value| !value.is_empty())
@@ -265,7 +277,11 @@ impl Settings {
         extension: Option<&Value>,
         file: ConfigFile,
     ) -> Result<Self, SettingsError> {
-        if let Some(name) = env.0.keys().find(|name| is_forbidden_in_kubeconfig(name)) {
+        if let Some(name) = env
+            .vars
+            .keys()
+            .find(|name| is_forbidden_in_kubeconfig(name))
+        {
             return Err(SettingsError::NotAllowed {
                 place: "the environment (which a kubeconfig can control)",
                 name: name.clone(),

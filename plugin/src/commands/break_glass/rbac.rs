@@ -19,6 +19,7 @@ use url::Url;
 use super::BreakGlassContext;
 use crate::break_glass::hints::BIND_GROUP;
 use crate::break_glass::route::Obstacle;
+use crate::cli::ConnectionArgs;
 use crate::credential::invocation::Services;
 use crate::fleet::contexts::FleetContext;
 use crate::kubernetes::kubeconfig::Config;
@@ -216,7 +217,8 @@ async fn get(context: &str, path: &[&str]) -> Result<Value, KubectlError> {
     url.path_segments_mut()
         .expect("the URL has a path")
         .extend(path);
-    let stdout = kubectl::query(context, &["get", "--raw", url.path()], TIMEOUT).await?;
+    let connection = ConnectionArgs::new(Some(context), None);
+    let stdout = kubectl::query(&connection, &["get", "--raw", url.path()], TIMEOUT).await?;
     Ok(serde_json::from_slice(&stdout).unwrap_or_default())
 }
 

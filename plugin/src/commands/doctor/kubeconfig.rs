@@ -11,6 +11,7 @@ use gatepass_client::text::hints::SETUP_HINT;
 use serde_json::Value;
 
 use super::{CHECK_TIMEOUT, CheckResult, CheckStatus, MAX_HEAVY_CHECKS};
+use crate::cli::ConnectionArgs;
 use crate::kubernetes::context::Contexts;
 use crate::kubernetes::kubeconfig::{Context, User};
 use crate::kubernetes::kubectl::{self, Failure, KubectlError};
@@ -33,6 +34,7 @@ pub(super) struct LocalState<'a> {
     pub(super) store: Option<&'a Store>,
     /// The issuers whose gateway accepts a client certificate without a gateway token.
     pub(super) certificate_gateways: &'a [String],
+    pub(super) kubeconfig_flag: Option<&'a str>,
     /// The value of `PATH`.
     pub(super) search_path: &'a str,
 }
@@ -158,7 +160,8 @@ async fn check_access(
         );
     }
 
-    let line = interpret_whoami(name, target.uses_gateway(), whoami(name).await);
+    let connection = &ConnectionArgs::new(Some(name), local_state.kubeconfig_flag);
+    let line = interpret_whoami(name, target.uses_gateway(), whoami(connection).await);
     if line.state == CheckStatus::Failed {
         return line;
     }
@@ -167,7 +170,7 @@ async fn check_access(
         let message = format!("{}; {loss}", line.message);
         return CheckResult::warning(CHECK, message, groups::LOSS_HINT);
     }
-    if !lacks_permissions(name).await {
+    if !lacks_permissions(connection).await {
         return line;
     }
 
@@ -191,9 +194,9 @@ fn lost_groups(target: &Target, store: Option<&Store>) -> Option<String> {
 
 /// Whether the user may access no resource other than the self-reviews that Kubernetes allows every
 /// user. Returns `false` if the API server does not list the user's permissions.
-async fn lacks_permissions(context: &str) -> bool {
+async fn lacks_permissions(connection: &ConnectionArgs) -> bool {
     let output = kubectl::query(
-        context,
+        connection,
         &["auth", "can-i", "--list", "--no-headers"],
         CHECK_TIMEOUT,
     )
@@ -297,13 +300,14 @@ fn other_credential(user: &User) -> Option<&'static str> {
     credential.map(|(description, _)| *description)
 }
 
-async fn whoami(context: &str) -> Result<Vec<u8>, KubectlError> {
-    let output = kubectl::query(context, &["auth", "whoami", "-o", "json"], CHECK_TIMEOUT).await;
+async fn whoami(connection: &ConnectionArgs) -> Result<Vec<u8>, KubectlError> {
+    let output = kubectl::query(connection, &["auth", "whoami", "-o", "json"], CHECK_TIMEOUT).await;
     match output {
         // If the server rejects every request, kubectl reports that the SelfSubjectReview API is
         // not enabled. A request for `/api` returns the real error.
         Err(error) if error.failure() == Failure::UnknownResource => {
-            let api_output = kubectl::query(context, &["get", "--raw=/api"], CHECK_TIMEOUT).await;
+            let api_output =
+                kubectl::query(connection, &["get", "--raw=/api"], CHECK_TIMEOUT).await;
             api_output.and(Err(error))
         }
         output => output,

@@ -1,13 +1,12 @@
 //! Warns of a kubectl that cannot use the entries that `setup` writes.
 
-use std::process::Stdio;
 use std::time::Duration;
 
 use gatepass_client::config::settings::Environment;
 use gatepass_client::os::terminal::Ui;
-use serde_json::Value;
-use tokio::process::Command;
-use tokio::time::timeout;
+
+use crate::cli::ConnectionArgs;
+use crate::kubernetes::kubectl;
 
 /// kubectl 1.22 introduced `client.authentication.k8s.io/v1`.
 const OLDEST_MINOR: u32 = 22;
@@ -27,19 +26,13 @@ pub(super) async fn warn_if_too_old(env: &Environment, ui: &dyn Ui) {
 }
 
 async fn minor_version(env: &Environment) -> Option<u32> {
-    let mut kubectl = Command::new("kubectl");
-    kubectl
-        .args(["version", "--client", "--output=json"])
-        .env("PATH", env.var("PATH")?)
-        .stdin(Stdio::null())
-        .kill_on_drop(true);
-    let output = timeout(VERSION_TIMEOUT, kubectl.output())
-        .await
-        .ok()?
-        .ok()?;
+    let args = ["version", "--client", "--output=json"];
+    let mut command = kubectl::command(&ConnectionArgs::default(), &args);
+    command.env("PATH", env.var("PATH")?);
+    let output = kubectl::inspect(&mut command, VERSION_TIMEOUT).await.ok()?;
 
     // The member `minor` is empty in some builds, and has a suffix in others.
-    let versions: Value = serde_json::from_slice(&output.stdout).ok()?;
+    let versions = kubectl::find_json(&output.stdout, |json| json["clientVersion"].is_object())?;
     let version = versions["clientVersion"]["gitVersion"].as_str()?;
     let (minor, _patch) = version.strip_prefix("v1.")?.split_once('.')?;
     minor.parse().ok()

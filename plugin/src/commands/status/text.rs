@@ -3,6 +3,7 @@
 use std::io::{self, Write};
 
 use gatepass_client::auth::{background, groups};
+use gatepass_client::config::settings::Environment;
 use gatepass_client::os::paths::Paths;
 use gatepass_client::text::escape::{self, Escaped};
 use gatepass_client::text::hints::SETUP_HINT;
@@ -11,6 +12,7 @@ use time::{Duration, OffsetDateTime};
 use super::{SessionRow, SessionState, StatusRow};
 use crate::break_glass::health::check_offline;
 use crate::break_glass::session::EmergencySession;
+use crate::command_line::repeat_kubeconfig;
 use crate::output::in_words;
 
 /// Starts with what kubectl uses now: emergency sessions, and then the current context.
@@ -18,14 +20,15 @@ pub(super) fn print_rows(
     rows: &[StatusRow],
     emergencies: &[EmergencySession],
     current_context: Option<&String>,
+    env: &Environment,
     out: &mut impl Write,
 ) -> io::Result<()> {
     if rows.is_empty() && emergencies.is_empty() {
-        return writeln!(
-            out,
+        let text = format!(
             "You are not logged in. If your cluster is already set up, run: kubectl get pods\n\
              Otherwise, {SETUP_HINT}"
         );
+        return writeln!(out, "{}", repeat_kubeconfig(text, env));
     }
 
     for session in emergencies {
@@ -43,6 +46,7 @@ pub(super) fn print_rows(
     for row in current.into_iter().chain(others) {
         writeln!(out, "{}", escape::message(&headline(row)))?;
         for (name, value) in details(row, emergencies, current_context) {
+            let value = repeat_kubeconfig(value, env);
             writeln!(out, "  {name:<15}{}", escape::message(&value))?;
         }
         writeln!(out)?;

@@ -8,7 +8,7 @@ use gatepass_client::error::Error;
 use serde::Serialize;
 
 use crate::cli::{ConnectionArgs, RequestsArgs};
-use crate::command_line::CommandLine;
+use crate::command_line::{CommandLine, repeat_kubeconfig};
 use crate::commands::sudo::list;
 use crate::credential::invocation::Services;
 use crate::fleet;
@@ -27,8 +27,12 @@ pub fn requests(
     system: &System<'_>,
     out: &mut impl Write,
 ) -> Result<(), Error> {
-    let connection = ConnectionArgs::default();
-    let results = fleet::run_task(system, &command.selection, &connection, list_in_context)?;
+    let connection = ConnectionArgs::new(None, system.env.kubeconfig_flag.as_deref());
+    let mut results = fleet::run_task(system, &command.selection, &connection, list_in_context)?;
+    for row in &mut results.rows {
+        let hint = row.reply.next.take();
+        row.reply.next = hint.map(|hint| repeat_kubeconfig(hint, system.env));
+    }
 
     let receipt = Receipt::new(
         CommandLine::new("requests"),

@@ -1,10 +1,11 @@
 //! Asks kubectl for its configuration. Only kubectl knows it, because `kubectl` may be a script
 //! that names its own kubeconfig or context, and because YAML parsers differ.
 //!
-//! The files are the fallback, because a wrapper such as kuberlr contacts the cluster first.
+//! The files are the fallback, because a wrapper may fail, or wait for the cluster.
 
 use std::io;
 use std::path::Path;
+use std::process::Output;
 use std::time::Duration;
 
 use gatepass_client::config::settings::Environment;
@@ -13,8 +14,15 @@ use super::{Config, Context, File, KubeconfigError};
 use crate::cli::ConnectionArgs;
 use crate::kubernetes::kubectl::{self, KubectlError};
 use crate::kubernetes::locations::{is_special_file, kubeconfig_files};
+use crate::kubernetes::nesting;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Keeps kuberlr, the kubectl of Rancher Desktop, from asking the cluster for its version first.
+const KUBERLR_VARIABLE: &str = "KUBERLR_RESOLVING_VERSION";
+
+/// The exit codes of a shell or a version manager's shim that has no program to run.
+const NO_PROGRAM_CODES: [Option<i32>; 2] = [Some(126), Some(127)];
 
 // The flags that are false override a kuberc.
 const ALL_CONTEXTS: [&str; 2] = ["--minify=false", "--flatten=false"];
@@ -28,28 +36,44 @@ pub enum Unconfirmed {
     UseFiles,
 }
 
+/// Why kubectl has not printed its configuration.
+#[derive(Debug, thiserror::Error)]
+enum NoView {
+    /// kubectl is missing, or is a script that leaves the choice of a context to the plugin.
+    #[error("kubectl has no configuration of its own")]
+    OnlyFiles,
+    #[error(transparent)]
+    Kubectl(#[from] KubectlError),
+}
+
 impl Config {
+    /// Whether the user has named a context or a file, which a command must then not do without.
+    pub(crate) fn is_required(named: Option<&str>, env: &Environment) -> bool {
+        named.is_some() || env.kubeconfig_flag.is_some()
+    }
+
     /// All of kubectl's contexts. `named` is the value of `--context`.
     pub(crate) async fn load(
         named: Option<&str>,
         env: &Environment,
     ) -> Result<Self, KubeconfigError> {
-        if named.is_some() && is_on_stdin(env) {
+        let is_required = Self::is_required(named, env);
+        if is_required && is_on_stdin(env) {
             return Self::read(None, env);
         }
 
-        match view(None, ALL_CONTEXTS).await {
+        match view(None, ALL_CONTEXTS, env).await {
             Ok(config) => Ok(config.with_origins(env)),
-            Err(_) if named.is_none() => Self::read_regular_files(env),
+            Err(_) if !is_required => Self::read_regular_files(env),
             Err(failure) => Self::read_after(&failure, env),
         }
     }
 
-    fn read_after(failure: &KubectlError, env: &Environment) -> Result<Self, KubeconfigError> {
+    fn read_after(failure: &NoView, env: &Environment) -> Result<Self, KubeconfigError> {
         let paths = kubeconfig_files(None, env);
 
         // kubectl may have emptied a pipe, or waited for it in vain.
-        if !is_missing(failure)
+        if let NoView::Kubectl(failure) = failure
             && let Some(pipe) = paths.iter().find(|path| is_special_file(path))
         {
             return Err(KubeconfigError::Unreadable(
@@ -96,14 +120,18 @@ impl Context {
             return Config::read(None, env)?.context(name).cloned();
         }
 
-        let failure = match view(name, ONE_CONTEXT).await {
+        let failure = match view(name, ONE_CONTEXT, env).await {
+            // A script that appends its own `--context` overrides the named one.
+            Ok(config) if name.is_some() && config.context(name).is_err() => {
+                return Config::load(name, env).await?.context(name).cloned();
+            }
             Ok(config) => return config.context(name).cloned(),
             Err(failure) => failure,
         };
 
         // kubectl also fails if it has no such context, and then the files must not supply one.
-        let config = if matches!(failure, KubectlError::Failed(_))
-            && let Ok(config) = view(None, ALL_CONTEXTS).await
+        let config = if matches!(failure, NoView::Kubectl(KubectlError::Failed(_)))
+            && let Ok(config) = view(None, ALL_CONTEXTS, env).await
         {
             config.with_origins(env)
         } else {
@@ -111,7 +139,7 @@ impl Context {
         };
         let context = config.context(name)?;
 
-        let is_guess = name.is_none() && !is_missing(&failure);
+        let is_guess = name.is_none() && matches!(failure, NoView::Kubectl(_));
         if is_guess && unconfirmed == Unconfirmed::Refuse {
             return Err(KubeconfigError::UnknownCurrentContext(failure.to_string()));
         }
@@ -119,23 +147,48 @@ impl Context {
     }
 }
 
-async fn view(context: Option<&str>, scope: [&str; 2]) -> Result<Config, KubectlError> {
-    let connection = ConnectionArgs {
-        context: context.map(str::to_owned),
-        ..ConnectionArgs::default()
+async fn view(
+    context: Option<&str>,
+    scope: [&str; 2],
+    env: &Environment,
+) -> Result<Config, NoView> {
+    if nesting::is_under_inspection(env) {
+        return Err(NoView::OnlyFiles);
+    }
+
+    let connection = ConnectionArgs::new(context, env.kubeconfig_flag.as_deref());
+    let mut command = kubectl::command(&connection, &["config", "view", "--raw", "--output=json"]);
+    command.args(scope).env(KUBERLR_VARIABLE, "1");
+
+    let config = match kubectl::inspect(&mut command, TIMEOUT).await {
+        Ok(output) => parse_view(&output, env),
+        Err(error) if is_missing(&error) => Err(NoView::OnlyFiles),
+        Err(error) => Err(error.into()),
     };
-    let mut args = vec!["config", "view", "--raw", "--output=json"];
-    args.extend(scope);
-
     // The log omits kubectl's message, which may quote secrets from the kubeconfig.
-    let output = kubectl::query_with(&connection, &args, TIMEOUT).await;
-    let output =
-        output.inspect_err(|_| tracing::info!("kubectl did not print its configuration"))?;
+    config.inspect_err(|_| tracing::info!("kubectl did not print its configuration"))
+}
 
-    let document = serde_json::from_slice(&output)
-        .map_err(|_| KubectlError::Failed("its output is not JSON".into()))?;
-    let file = File::from_document(document).map_err(KubectlError::Failed)?;
-    Ok(Config::merge(vec![file]))
+fn parse_view(output: &Output, env: &Environment) -> Result<Config, NoView> {
+    let Output {
+        status,
+        stdout,
+        stderr,
+    } = output;
+    if status.success()
+        && let Some(document) = kubectl::find_json(stdout, |json| json["kind"] == "Config")
+    {
+        let file = File::from_document(document).map_err(KubectlError::Failed)?;
+        return Ok(Config::merge(vec![file]));
+    }
+
+    if NO_PROGRAM_CODES.contains(&status.code()) || nesting::script_follows_files(stdout, env) {
+        return Err(NoView::OnlyFiles);
+    }
+    if status.success() {
+        return Err(KubectlError::Failed("its output is not JSON".into()).into());
+    }
+    Err(KubectlError::from_stderr(stderr).into())
 }
 
 /// kubectl would find such a kubeconfig empty, because it does not get this process's input.

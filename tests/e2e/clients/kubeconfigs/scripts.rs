@@ -1,0 +1,119 @@
+//! Scripts named kubectl that call the plugin, or change what kubectl prints.
+
+use std::fs;
+
+use harness::client::machine::Machine;
+
+use super::{NEEDS_CONTEXT, lend, lent_context, start, wrap_kubectl, write_staging_file};
+
+/// Like [`wrap_kubectl`], but the script counts its starts, and ends a recursion at the tenth.
+fn wrap_counted(machine: &Machine, body: &str) {
+    let starts = machine.dir.join("starts");
+    fs::write(&starts, "").expect("the directory is writable");
+
+    let starts = starts.display();
+    let guard = format!("echo >>'{starts}'; [ $(wc -l <'{starts}') -lt 10 ] || exit 1");
+    wrap_kubectl(machine, &format!("{guard}\n{body}"));
+}
+
+fn start_count(machine: &Machine) -> usize {
+    fs::read(machine.dir.join("starts"))
+        .expect("the file exists")
+        .len()
+}
+
+#[test]
+fn script_may_run_kubectl_under_lend() {
+    let (_world, alice) = start("lending-script");
+    write_staging_file(&alice);
+
+    for (flags, starts) in [
+        ("", 2),
+        ("--context=staging", 3),
+        ("--kubeconfig=../staging", 2),
+    ] {
+        let body = format!(r#"exec kubectl-gatepass lend --read {flags} -- "$real" "$@""#);
+        wrap_counted(&alice, &body);
+
+        let output = alice.run(
+            alice
+                .command("sh")
+                .args(["-c", "kubectl config current-context"]),
+        );
+
+        assert_eq!(output.expect_ok().stdout.trim(), "lent", "{flags}");
+        assert_eq!(start_count(&alice), starts, "{flags}");
+    }
+}
+
+#[test]
+fn lend_requires_a_context_if_the_script_selects_another_one() {
+    let (_world, alice) = start("selecting-script");
+    write_staging_file(&alice);
+
+    for command in [
+        "kubectl-gatepass lend --read --context=staging",
+        "kubectl-gatepass lend --read --kubeconfig=../staging",
+        "KUBECONFIG=../staging kubectl-gatepass lend --read",
+        "kubectl-gatepass sudo --reason=INC-42 --context=staging",
+    ] {
+        wrap_counted(&alice, &format!(r#"{command} -- "$real" "$@""#));
+
+        lend(&alice, &[]).expect_refused(&[NEEDS_CONTEXT, "a script named kubectl started it"]);
+    }
+}
+
+#[test]
+fn script_may_run_other_commands_first() {
+    let (world, alice) = start("preparing-script");
+    let setup = format!("setup {} --dry-run", world.issuer.url);
+
+    for command in ["status", "login --context=prod", &setup, "revocations"] {
+        let line = format!("kubectl-gatepass {command}");
+        wrap_counted(&alice, &format!(r#"{line} >&2; exec "$real" "$@""#));
+
+        alice
+            .run(
+                alice
+                    .command("sh")
+                    .args(["-c", "kubectl config current-context"]),
+            )
+            .expect_ok();
+
+        assert_eq!(start_count(&alice), 2, "{command}");
+    }
+}
+
+#[test]
+fn lend_finds_the_context_of_an_unusual_script() {
+    let (_world, alice) = start("unusual-script");
+    let staging = r#""$real" "$@" --context=staging"#;
+
+    for (body, context) in [
+        ("exit 126", "prod"),
+        ("exec /missing/kubectl", "prod"),
+        (
+            r#"kubectl-gatepass sudo --reason=x -- "$real" "$@""#,
+            "prod",
+        ),
+        (
+            &format!("printf '{{}} {{banner'; {staging}; echo bye"),
+            "staging",
+        ),
+        (
+            &format!("kubectl-gatepass status -o json && {staging}"),
+            "staging",
+        ),
+        (
+            &format!("[ $KUBERLR_RESOLVING_VERSION ] && {staging}"),
+            "staging",
+        ),
+    ] {
+        wrap_counted(&alice, body);
+
+        assert_eq!(lent_context(&alice, &[]), context, "{body}");
+    }
+
+    wrap_kubectl(&alice, staging);
+    assert_eq!(lent_context(&alice, &["--context=prod"]), "prod");
+}
