@@ -22,10 +22,10 @@ pub struct SetupArgs {
     /// Identity provider to use, if the cluster has several
     #[arg(long, value_name = "URL")]
     pub idp: Option<String>,
-    /// Name of the kubelogin context that you use for this cluster today. For `prod`, setup adds
-    /// the context `prod-gatepass` with the same default namespace, and `prod` keeps working. If
-    /// the cluster has no gateway, the new context also gets the API server's address and CA from
-    /// `prod`
+    /// Name of the kubelogin context that you use for this cluster today, such as `prod`. That
+    /// context keeps working, and setup adds a second one, such as `prod-gatepass`, with the same
+    /// default namespace. If the cluster has no gateway, setup also copies the API server's address
+    /// and CA from the old context
     #[arg(long, value_name = "CONTEXT", conflicts_with = "cluster")]
     pub from_kubelogin: Option<String>,
     /// In direct mode (no gateway), copy the API server's address and CA from this cluster entry in

@@ -22,7 +22,6 @@ use time::{Duration, OffsetDateTime};
 
 use crate::break_glass::session::EmergencySessionStore;
 use crate::cli::OutputFormat;
-use crate::command_line::repeat_kubeconfig;
 use crate::kubernetes::context::Contexts;
 use crate::output::print;
 use crate::system::System;
