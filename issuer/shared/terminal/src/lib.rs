@@ -1,0 +1,108 @@
+//! Colors, wrapping and [`progress`] for a user at a terminal. Shared by the plugin and the issuer.
+//!
+//! **Start at [`Screen`].** A stream has one only if it is a terminal and the program has called
+//! [`enable`], so output for a pipe or a file never depends on this crate. Escape untrusted text
+//! before passing it to a screen.
+//!
+//! This crate may depend on no other Gatepass crate than `gatepass-escape`.
+
+pub mod message;
+pub mod progress;
+mod wrap;
+
+use std::io::{self, IsTerminal as _};
+use std::sync::OnceLock;
+
+use anstream::{AutoStream, ColorChoice};
+use anstyle::{AnsiColor, Style};
+use terminal_size::{Height, Width, terminal_size_of};
+pub use wrap::{shorten, split_command};
+
+static LAYOUT: OnceLock<Layout> = OnceLock::new();
+
+/// What happens to a [`message`] that is wider than the terminal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Layout {
+    Unwrapped,
+    Wrapped,
+}
+
+/// Declares that the command's terminal, if it has one, is read by a user.
+pub fn enable(layout: Layout) {
+    LAYOUT.get_or_init(|| layout);
+}
+
+/// The palette. It uses the basic colors, which the terminal's theme keeps readable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Tone {
+    Success,
+    Warning,
+    Failure,
+    Emphasis,
+}
+
+impl Tone {
+    fn style(self) -> Style {
+        match self {
+            Self::Success => AnsiColor::Green.on_default(),
+            Self::Warning => AnsiColor::Yellow.on_default(),
+            Self::Failure => AnsiColor::Red.on_default().bold(),
+            Self::Emphasis => Style::new().bold(),
+        }
+    }
+}
+
+/// The terminal of an output stream. The default value leaves all text unchanged.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Screen {
+    /// Zero if the terminal reports no size.
+    pub columns: usize,
+    pub has_color: bool,
+}
+
+impl Screen {
+    pub fn stdout() -> Option<Self> {
+        let stream = io::stdout();
+        let is_screen = LAYOUT.get().is_some() && stream.is_terminal();
+        is_screen.then(|| Self::new(terminal_size_of(&stream), AutoStream::choice(&stream)))
+    }
+
+    pub fn stderr() -> Option<Self> {
+        let stream = io::stderr();
+        let is_screen = LAYOUT.get().is_some() && stream.is_terminal();
+        is_screen.then(|| Self::new(terminal_size_of(&stream), AutoStream::choice(&stream)))
+    }
+
+    fn new(size: Option<(Width, Height)>, choice: ColorChoice) -> Self {
+        // A Windows console prints escape sequences as text unless they are turned on.
+        let supports_ansi = || anstyle_query::windows::enable_ansi_colors().unwrap_or(true);
+        Self {
+            columns: size.map_or(0, |(width, _)| width.0.into()),
+            has_color: choice != ColorChoice::Never && supports_ansi(),
+        }
+    }
+
+    /// A screen without colors.
+    pub fn with_columns(columns: usize) -> Self {
+        Self {
+            columns,
+            has_color: false,
+        }
+    }
+
+    /// Colors `text`. Pad it first, because escape sequences count toward a format's width.
+    pub fn paint(self, tone: Tone, text: &str) -> String {
+        if !self.has_color {
+            return text.to_owned();
+        }
+
+        let style = tone.style();
+        format!("{style}{text}{style:#}")
+    }
+
+    /// Wraps one line between words, and indents its continuations by `indent` columns. A URL,
+    /// path or command overflows instead of being split.
+    pub fn wrap(self, line: &str, indent: usize) -> String {
+        wrap::wrap(line, self.columns, indent)
+    }
+}
