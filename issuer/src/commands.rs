@@ -27,6 +27,8 @@ use check::CheckResult;
 use fleet_entry::FleetEntryError;
 use gatepass_core::timestamp::Timestamp;
 use gatepass_recordings::{Console, RecordingsCommand, RecordingsError};
+use gatepass_terminal::message::{self, Kind};
+use gatepass_terminal::{Screen, Tone, progress};
 use init::InitError;
 use tokio::runtime::Runtime;
 use tracing_subscriber::Layer as _;
@@ -146,28 +148,53 @@ fn run_check(config_file: &Path, online: bool, clock: Clock) -> Result<(), Comma
     JwksSources::new(config.cluster.idps())?;
 
     let mut results = offline_problems(&configuration, &config, &clock);
-    let summary = format!(
-        "{} {}: cluster {}, {} identity provider(s)\n{}\nEach user runs this once:\n  {}\n",
-        config_file.display(),
-        if results.is_empty() {
-            "is valid"
-        } else {
-            "loads, but has problems"
-        },
+    let (verdict, tone) = if results.is_empty() {
+        ("is valid", Tone::Success)
+    } else {
+        ("loads, but has problems", Tone::Warning)
+    };
+    let file = config_file.display();
+    let details = format!(
+        "cluster {}, {} identity provider(s)\n{}\nEach user runs this once:\n  {}\n",
         config.cluster.id,
         config.cluster.authenticators.len(),
         rotate::describe(&config.keys, clock()),
         setup_line(&config.cluster.url, config.cluster.issuer_ca.as_deref())
     );
-    write_stdout(summary.as_bytes())?;
+
+    // At a terminal, the details follow the results.
+    let (header, footer) = match Screen::stdout() {
+        Some(screen) => (
+            format!("{file} {}\n", screen.paint(tone, verdict)),
+            message::format(&format!("\nConfigured: {details}"), Kind::Notice, screen),
+        ),
+        None => (format!("{file} {verdict}: {details}"), String::new()),
+    };
+    write_stdout(header.as_bytes())?;
 
     if online {
-        let checks = check::online(&configuration, &config, clock);
-        let runtime = new_runtime()?;
-        results.extend(runtime.block_on(checks));
-        results.extend(runtime.block_on(rotate::check_online(&config.keys)));
+        results.extend(online_results(&configuration, &config, clock)?);
     }
-    report_results(&results)
+    let outcome = report_results(&results);
+    write_stdout(footer.as_bytes())?;
+    outcome
+}
+
+fn online_results(
+    configuration: &Configuration,
+    config: &RuntimeConfig,
+    clock: Clock,
+) -> Result<Vec<CheckResult>, CommandError> {
+    // Progress must be enabled before the threads that run the checks start.
+    let api_server = new_runtime()?.block_on(check::screen::enable_progress(configuration));
+
+    // The checks that contact another server name it themselves.
+    let checks = progress::wait_for(&api_server, async {
+        let mut results = check::online(configuration, config, clock).await;
+        results.extend(rotate::check_online(&config.keys).await);
+        results
+    });
+    Ok(new_runtime()?.block_on(progress::show(checks)))
 }
 
 /// Finds the problems that do not keep a configuration from loading.
@@ -193,7 +220,11 @@ fn offline_problems(
 
 /// Prints the results, and fails if any check has failed.
 fn report_results(results: &[CheckResult]) -> Result<(), CommandError> {
-    let lines: String = results.iter().map(|result| format!("{result}\n")).collect();
+    let screen = Screen::stdout().unwrap_or_default();
+    let lines: String = results
+        .iter()
+        .map(|result| check::screen::format(result, screen) + "\n")
+        .collect();
     write_stdout(lines.as_bytes())?;
     match results
         .iter()
@@ -251,6 +282,7 @@ fn new_runtime() -> Result<Runtime, CommandError> {
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     builder
         .enable_all()
+        .on_thread_start(progress::hold_signals)
         .build()
         .map_err(io_error("failed to start the async runtime"))
 }

@@ -7,6 +7,7 @@ pub(super) mod keys;
 mod kits;
 mod provider;
 mod proxy;
+pub(super) mod screen;
 mod verbs;
 
 use std::error::Error;
@@ -20,6 +21,7 @@ use gatepass_core::cluster::Cluster;
 use gatepass_core::encoding::escape::sanitize;
 use gatepass_core::policy::revocation::{Mode, RevocationCache};
 use gatepass_core::timestamp::Timestamp;
+use gatepass_terminal::progress::wait_for;
 use k8s_openapi::api::authorization::v1::{ResourceAttributes, SelfSubjectAccessReview};
 use kube::api::{Api, PostParams};
 use tokio_rustls::rustls;
@@ -32,6 +34,8 @@ use crate::config::{Configuration, RuntimeConfig};
 use crate::https::{self, error_chain, root_cause};
 use crate::kubernetes::api_server::{self, ApiServer};
 use crate::kubernetes::store::{self, ConnectError, Store};
+
+const LABEL_WIDTH: usize = 9;
 
 /// The result of one check. The message includes the next step if there is a problem.
 #[derive(Debug)]
@@ -51,7 +55,7 @@ impl fmt::Display for CheckResult {
             Failed(message) => ("FAILED", message),
         };
         // Parts of the message come from remote servers.
-        write!(f, "{state:<9}{}", sanitize(message, 2000))
+        write!(f, "{state:<LABEL_WIDTH$}{}", sanitize(message, 2000))
     }
 }
 
@@ -74,16 +78,18 @@ pub async fn online(
     let cluster = &config.cluster;
     let client_secret = config.web.client_secret.as_ref().map(Token::expose);
     let web_login = cluster.browser_auth.iter().map(|browser_auth| {
-        provider::check_web_login(
+        let check = provider::check_web_login(
             browser_auth,
             client_secret,
             format!("{}{}", cluster.url, path::CALLBACK),
-        )
+        );
+        wait_for(&browser_auth.authenticator.idp.issuer, check)
     });
 
     let authenticators = cluster.authenticators.iter().enumerate();
     let providers = authenticators.map(|(position, authenticator)| {
-        provider::check(format!("authentication.jwt[{position}]"), authenticator)
+        let check = provider::check(format!("authentication.jwt[{position}]"), authenticator);
+        wait_for(&authenticator.idp.issuer, check)
     });
 
     let (
@@ -103,13 +109,13 @@ pub async fn online(
         check_signer(&config.signer),
         join_all(providers),
         join_all(web_login),
-        async {
+        wait_for(&cluster.url, async {
             let mut results = vec![check_issuer(cluster).await];
             if cluster.has_gateway && matches!(results[..], [Passed(_)]) {
                 results.extend(proxy::check(cluster).await);
             }
             results
-        },
+        }),
         async {
             match configuration.gateway {
                 Some(_) => vec![check_gateway(configuration).await],
@@ -144,7 +150,8 @@ pub async fn online(
 
 /// Tests `recording.storage` by writing a small object to it, if recording is configured.
 async fn check_recording(settings: Option<&Recording>, now: Timestamp) -> Option<CheckResult> {
-    Some(match settings?.storage.probe(now).await {
+    let probe = settings?.storage.probe(now);
+    Some(match wait_for("recording.storage", probe).await {
         Ok(()) => Passed("recording.storage: accepts writes".into()),
         Err(error) => Failed(format!(
             "recording.storage: {error}. In a pod, also check the NetworkPolicy"
@@ -155,7 +162,8 @@ async fn check_recording(settings: Option<&Recording>, now: Timestamp) -> Option
 /// Requests a test signature from the key service, unless the CA key is in a file.
 async fn check_signer(signer: &Signer) -> Option<CheckResult> {
     let service = signer.service_name()?;
-    Some(match signer.sign_message(b"gatepass: a trial").await {
+    let signature = signer.sign_message(b"gatepass: a trial");
+    Some(match wait_for(service, signature).await {
         Ok(_) => Passed(format!("signer: {service} returned a valid signature")),
         Err(error) => Failed(format!("signer: {error}")),
     })

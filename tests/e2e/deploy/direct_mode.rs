@@ -375,7 +375,8 @@ fn documented_steps_work_from_install_to_removal() {
     repeat("scp /etc/gatepass");
     repeat("client-ca.new");
     let output = repeat("check --online");
-    assert_contains(&output, "trusts these kits: prod-");
+    let unwrapped = Vec::from_iter(output.split_whitespace()).join(" ");
+    assert_contains(&unwrapped, "trusts these kits: prod-");
 
     let write_kubeconfig = block_with(SERVICE_PAGE, "prod.kubeconfig");
     walkthrough.run_step(&format!("sh\n{write_kubeconfig}"));
