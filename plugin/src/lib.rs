@@ -20,7 +20,7 @@
 //! | [`scoped`] | Running a program with a scoped credential. |
 //! | [`break_glass`] | Emergency access: the break-glass CAs and sessions stored on this machine. |
 //! | [`kubernetes`] | kubectl, the kubeconfig, what a context means, and the Kubernetes API. |
-//! | [`output`], [`command_line`], [`error`] | Output formats, suggested commands and usage errors. |
+//! | [`output`], [`screen`], [`command_line`], [`error`] | Output formats, the use of the terminal, suggested commands and usage errors. |
 //! | [`cli`], [`system`](mod@system) | A command's arguments; its environment, directories, clock and terminal. |
 //! | [`logging`], [`parallel`], [`selector`] | The debug log, tasks for many clusters, and label selectors. |
 
@@ -50,6 +50,7 @@ mod output;
 mod parallel;
 mod readiness;
 mod scoped;
+mod screen;
 mod selector;
 mod system;
 #[cfg(test)]
@@ -105,6 +106,7 @@ pub fn main() -> ExitCode {
         .kubeconfig()
         .map(|path| expand_tilde(Path::new(path)).display().to_string());
 
+    screen::enable(&command, &args);
     let Err(error) = run(command, &env, &mut io::stdout().lock()) else {
         return ExitCode::SUCCESS;
     };
@@ -187,7 +189,7 @@ fn run(command: Command, env: &Environment, out: &mut impl Write) -> Result<(), 
         Command::Revoke(args) => revocation::revoke(&args, env, &SystemClock, ui, out),
         Command::Who(args) => who::who(&args, ui, out),
         Command::Unrevoke(args) => revocation::unrevoke(&args),
-        Command::Revocations(args) => revocation::revocations(&args),
+        Command::Revocations(args) => revocation::revocations(&args, &SystemClock, out),
 
         Command::BreakGlass { command } => {
             let system = &system(env)?;

@@ -1,9 +1,8 @@
 //! Contacts many clusters concurrently, and shows the progress on a terminal.
 
-use std::io::{self, IsTerminal as _, Write as _};
-
 use futures_util::{StreamExt as _, stream};
 use gatepass_client::http::MAX_CONCURRENCY;
+use gatepass_terminal::progress;
 
 /// Calls `task` for each cluster, and returns the results in the same order. A slow task occupies
 /// one slot and does not delay the others.
@@ -28,26 +27,11 @@ pub async fn for_each_cluster_up_to<'a, C, T>(
     let mut running = stream::iter(tasks).buffer_unordered(limit);
     let mut results = Vec::with_capacity(clusters.len());
 
-    let has_progress = clusters.len() > 1 && io::stderr().is_terminal();
-    // The cursor returns to the start of the line, so that any other message overwrites this one.
-    let show_progress = |text: &str| {
-        if has_progress {
-            let _ = io::stderr().write_all(format!("{text:<40}\r").as_bytes());
-        }
-    };
-
-    loop {
-        show_progress(&format!(
-            "Contacting clusters: {} of {}",
-            results.len(),
-            clusters.len()
-        ));
-        let Some(result) = running.next().await else {
-            break;
-        };
+    let count = progress::count_clusters(clusters.len());
+    while let Some(result) = running.next().await {
         results.push(result);
+        count.set_done(results.len());
     }
-    show_progress("");
 
     results.sort_by_key(|(index, _)| *index);
     results.into_iter().map(|(_, result)| result).collect()

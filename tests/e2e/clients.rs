@@ -4,6 +4,7 @@ mod context_table;
 pub(crate) mod k9s;
 mod kubeconfigs;
 pub(crate) mod libraries;
+mod screens;
 mod setup;
 mod ssh;
 mod terraform;

@@ -154,7 +154,7 @@ fn one_command_onboards_and_offboards_in_three_clusters() {
     // Setting up all three clusters takes one command, one prompt and one login.
     let alice = Machine::new(&dir.join("alice"), "alice", &idp);
     write_fleet(&alice, &entries);
-    assert!(setup_with_answer(&alice, "yes").contains("Contacting clusters: 2 of 3"));
+    assert!(setup_with_answer(&alice, "yes").contains("Contacting clusters: 0 of 3"));
     for name in NAMES {
         alice
             .kubectl(&["--context", name, "get", "pods"])

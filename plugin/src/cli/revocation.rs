@@ -133,9 +133,9 @@ pub struct WhoArgs {
 #[derive(Clone, Debug, Args)]
 pub struct RevocationsArgs {
     /// kubectl output format, such as wide, json, yaml or name; with several contexts, wide, json
-    /// or yaml
-    #[arg(short, long, value_name = "FORMAT", default_value = "wide")]
-    pub output: String,
+    /// or yaml [default: a summary at a terminal, otherwise wide]
+    #[arg(short, long, value_name = "FORMAT")]
+    pub output: Option<String>,
     #[command(flatten)]
     pub selection: SelectionArgs,
     #[command(flatten)]

@@ -5,6 +5,7 @@ mod forget;
 mod issuers;
 mod remaining;
 mod selection;
+mod summary;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,11 +21,15 @@ use gatepass_client::session::Session;
 use gatepass_client::store::lock::{LockKind, Locks};
 use gatepass_client::store::{SessionName, Store, StoreError};
 use gatepass_client::text::escape::Escaped;
+use gatepass_terminal::Screen;
+use gatepass_terminal::progress::wait_for;
 pub use selection::Scope;
 use selection::{choose_sessions, fallback_session, recorded_sessions, sessions_used_at};
+use summary::Summary;
 
 use crate::command_line::repeat_kubeconfig;
 use crate::kubernetes::context::Contexts;
+use crate::screen::Footnotes;
 use crate::system::System;
 
 /// How long to wait for a login or renewal in progress.
@@ -132,6 +137,7 @@ async fn end_sessions(
         locks: Locks::new(store.metadata_dir().join("locks")),
         forgotten,
         failures,
+        footnotes: Footnotes::new(ui),
         needs_retry: false,
     };
     ctx.end_each(&selected_sessions).await;
@@ -173,6 +179,7 @@ struct LogoutContext<'a> {
     /// The issuer that `--forget` names.
     forgotten: Option<&'a IssuerUrl>,
     failures: LogoutError,
+    footnotes: Footnotes<'a>,
     /// Whether a session is still stored, and the same command could end it later.
     needs_retry: bool,
 }
@@ -215,22 +222,18 @@ impl LogoutContext<'_> {
 
         // Without these locks, a concurrent login or renewal could write the session back after it
         // is deleted, or rotate the refresh token while it is being revoked.
-        let login_lock = self
-            .locks
-            .acquire(&entry, LockKind::Login, LOCK_TIMEOUT)
-            .await;
+        let login_lock = self.locks.acquire(&entry, LockKind::Login, LOCK_TIMEOUT);
+        let login_lock = wait_for("another command's login", login_lock).await;
         if login_lock.is_err() {
             // Continue without the lock, so that an abandoned login cannot prevent the logout.
-            self.ui.say(
+            self.footnotes.say(
                 "kubectl-gatepass: another command is still waiting for a login; completing that \
                  login would start a new session",
             );
         }
 
-        let _refresh_lock = self
-            .locks
-            .acquire(&entry, LockKind::Refresh, LOCK_TIMEOUT)
-            .await?;
+        let refresh_lock = self.locks.acquire(&entry, LockKind::Refresh, LOCK_TIMEOUT);
+        let _refresh_lock = wait_for("another command's renewal", refresh_lock).await?;
 
         let matching_issuers: Vec<_> = self
             .issuers
@@ -251,7 +254,7 @@ impl LogoutContext<'_> {
             .flatten()
             .filter_map(|item| Session::read_ignoring_age(&item.secret))
             .collect();
-        let message_suffix = self
+        let summary = self
             .revoke_sessions(name, &matching_issuers, &sessions)
             .await;
 
@@ -282,20 +285,18 @@ impl LogoutContext<'_> {
             return Ok(LogoutOutcome::NoSession);
         }
 
-        self.ui.say(&format!(
-            "kubectl-gatepass: logged out of the Gatepass session from {}{message_suffix}",
-            describe_session(name)
-        ));
+        let message = summary.message(&describe_session(name), Screen::stderr());
+        self.ui.say(&message);
         Ok(LogoutOutcome::LoggedOut)
     }
 
-    /// Revokes each stored copy of a session. Returns the rest of the "logged out …" message.
+    /// Revokes each stored copy of a session.
     async fn revoke_sessions(
         &mut self,
         name: &SessionName,
         matching_issuers: &[&TrustedIssuer],
         sessions: &[Session],
-    ) -> String {
+    ) -> Summary {
         let mut revoked_clusters = BTreeSet::new();
         let mut message_suffix = " on this machine only; the stored session was unreadable, so no \
             cluster was notified and its refresh token was not revoked";
@@ -309,13 +310,10 @@ impl LogoutContext<'_> {
                 .await;
         }
 
-        if revoked_clusters.is_empty() {
-            return message_suffix.into();
+        Summary {
+            suffix: message_suffix,
+            revoked_clusters,
         }
-        format!(
-            "{message_suffix}; the session is revoked in these clusters: {}",
-            Escaped(Vec::from_iter(revoked_clusters).join(", "))
-        )
     }
 
     /// Deletes the credentials and host leases. Continues after an error, and returns the first.
@@ -416,7 +414,7 @@ impl LogoutContext<'_> {
             oidc::revoke(&idp, self.settings.trust(ca.as_deref()), endpoint, token).await?;
             Ok::<_, Error>(())
         };
-        match revocation.await {
+        match wait_for(&name.idp, revocation).await {
             Ok(()) => "; its refresh token was revoked",
             Err(error) => {
                 self.failures.add(

@@ -8,8 +8,10 @@
 mod certificate;
 mod deletion;
 pub mod fleet;
+mod overview;
 mod own_session;
 mod report;
+mod summary;
 mod typed;
 
 use std::io::{self, Write};
@@ -29,6 +31,9 @@ use gatepass_client::keys::random;
 use gatepass_client::os::clock::Clock;
 use gatepass_client::os::terminal::Ui;
 use gatepass_client::text::escape::Escaped;
+use gatepass_terminal::Screen;
+use gatepass_terminal::message::{self, Kind};
+use overview::ObjectList;
 use report::NOT_SEEN;
 use serde::Deserialize as _;
 use serde_json::Value;
@@ -38,6 +43,7 @@ use time::{Duration, OffsetDateTime};
 use crate::cli::{ConnectionArgs, RevocationTargetArgs, RevocationsArgs, RevokeArgs};
 use crate::command_line::connection_flags;
 use crate::kubernetes::kubectl::{self, Failure, KubectlError, Show};
+use crate::screen::Footnotes;
 
 const RESOURCE: &str = "revocations.gatepass.dev";
 /// Default duration of a user or group revocation.
@@ -214,24 +220,23 @@ fn confirm(
         Verdict::Unconfirmed(why) => return Err(RevocationError::Unconfirmed { why, names }.into()),
         Verdict::Refused(why) => return Err(RevocationError::Refused(why).into()),
     };
+
+    let mut warnings = Footnotes::new(ui);
     if let Some(warning) = report.enforcement_warning {
-        ui.say(&format!("WARNING: {}", Escaped(warning)));
+        warnings.say(&format!("WARNING: {}", Escaped(warning)));
     }
     match not_seen {
         Some(error) if command.require_known => return Err(error.into()),
-        Some(warning) => ui.say(&format!("WARNING: {}", with_hint(&warning, warning.hint()))),
+        Some(warning) => warnings.say(&format!("WARNING: {}", with_hint(&warning, warning.hint()))),
         None => {}
     }
 
-    let mut lines = vec![
-        format!("The revocation is in effect. To undo it: kubectl gatepass unrevoke {names}"),
-        report::new_logins_note(targets, command.block).into(),
-    ];
+    let mut lines = Vec::new();
     match report.account_report {
         AccountReport::Notes(notes) => {
             lines.extend(notes.iter().map(|note| Escaped(note).to_string()))
         }
-        AccountReport::Warning(warning) => ui.say(&format!("WARNING: {warning}")),
+        AccountReport::Warning(warning) => warnings.say(&format!("WARNING: {warning}")),
     }
     lines.extend(
         report
@@ -239,10 +244,21 @@ fn confirm(
             .map(|message| Escaped(message).to_string()),
     );
 
-    if command.output.is_none() {
-        writeln!(out, "{}", lines.join("\n")).map_err(Error::Output)?;
+    if command.output.is_some() {
+        return Ok(());
     }
-    Ok(())
+
+    let result = "The revocation is in effect.";
+    let undo = format!("To undo it: kubectl gatepass unrevoke {names}");
+    let text = if let Some(screen) = Screen::stdout() {
+        lines.push(undo);
+        let text = summary::describe(result, command, targets, &revocations[0], &lines);
+        message::format(&text, Kind::Notice, screen)
+    } else {
+        lines.insert(0, report::new_logins_note(targets, command.block).into());
+        format!("{result} {undo}\n{}", lines.join("\n"))
+    };
+    writeln!(out, "{text}").map_err(Error::Output)
 }
 
 fn create(command: &RevokeArgs, revocations: &[Revocation]) -> Result<(), RevocationError> {
@@ -297,8 +313,25 @@ fn settled_statuses(connection: &ConnectionArgs, names: &[&str]) -> Vec<Status> 
     names.iter().map(read_status).collect()
 }
 
-pub fn revocations(command: &RevocationsArgs) -> Result<(), Error> {
-    let output = format!("--output={}", command.output);
+pub fn revocations(
+    command: &RevocationsArgs,
+    clock: &dyn Clock,
+    out: &mut impl Write,
+) -> Result<(), Error> {
+    if let Some(screen) = Screen::stdout() {
+        let get = ["get", RESOURCE, "--output=json"];
+        let json = kubectl::run(&command.connection, &get, Show::Messages)
+            .map_err(RevocationError::from)?;
+
+        // If a script named kubectl has added text of its own, show kubectl's table instead.
+        if let Ok(ObjectList { items }) = serde_json::from_slice(&json) {
+            let objects = items.iter().map(|item| (None, item));
+            let table = overview::render(objects, clock.now(), screen);
+            return writeln!(out, "{table}").map_err(Error::Output);
+        }
+    }
+
+    let output = format!("--output={}", command.output.as_deref().unwrap_or("wide"));
     let get = ["get", RESOURCE, &output];
     kubectl::run(&command.connection, &get, Show::Everything).map_err(RevocationError::from)?;
     Ok(())

@@ -1,5 +1,7 @@
 //! Obtains a new credential from the session, or else by a login.
 
+use std::io::{self, IsTerminal as _};
+
 use gatepass_client::auth::cache;
 use gatepass_client::auth::context::{AuthContext, TrustedContext};
 use gatepass_client::auth::credential::{Credential, Freshness};
@@ -26,7 +28,13 @@ pub async fn renew_or_log_in(
 ) -> Result<Credential, Error> {
     match trust_and_renew(ctx, fallback).await? {
         Refreshed::Credential(renewed) => Ok(renewed),
-        Refreshed::LoginNeeded(need) => login::once(need).await?.exchange_and_store().await,
+        Refreshed::LoginNeeded(need) => {
+            let credential = login::once(need).await?.exchange_and_store().await?;
+            if ctx.ui.interactive() && io::stderr().is_terminal() {
+                ctx.say(&format!("logged in as {}", credential.username));
+            }
+            Ok(credential)
+        }
     }
 }
 

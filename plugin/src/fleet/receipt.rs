@@ -10,6 +10,7 @@ use gatepass_client::error::{CommandError, Error};
 use gatepass_client::issuer::IssuerError;
 use gatepass_client::os::terminal::Ui;
 use gatepass_client::text::escape::Escaped;
+use gatepass_terminal::{Screen, Tone};
 use reqwest::StatusCode;
 use serde::Serialize;
 use time::OffsetDateTime;
@@ -223,11 +224,19 @@ pub fn clusters_by<T>(
     clusters
 }
 
-/// Prints one line for each cluster.
+/// Prints a table with a row for each cluster.
 pub fn print_outcomes<'a, T: 'a>(
     rows: impl IntoIterator<Item = &'a Row<T>>,
     out: &mut impl Write,
 ) -> io::Result<()> {
+    if let Some(screen) = Screen::stdout() {
+        return writeln!(
+            out,
+            "{}",
+            outcomes_for_screen(&Vec::from_iter(rows), screen)
+        );
+    }
+
     let rows = rows.into_iter().map(|row| {
         [
             row.cluster.clone(),
@@ -237,6 +246,35 @@ pub fn print_outcomes<'a, T: 'a>(
         ]
     });
     table(["CLUSTER", "OUTCOME", "TIME", "MESSAGE"], rows, out)
+}
+
+/// Puts each message below its row, because it is too long for a column.
+fn outcomes_for_screen<T>(rows: &[&Row<T>], screen: Screen) -> String {
+    let cells = rows.iter().map(|row| {
+        let outcome = row.reply.outcome;
+        let tone = if outcome.is_success() {
+            Tone::Success
+        } else {
+            Tone::Failure
+        };
+        let cluster = Escaped(&row.cluster).to_string();
+        // In the last column, the color's escape sequences cannot disturb the alignment.
+        [
+            cluster,
+            row.time.clone(),
+            screen.paint(tone, outcome.into()),
+        ]
+    });
+    let table = gatepass_escape::align_columns(["CLUSTER", "TIME", "OUTCOME"], cells, 3);
+
+    let mut lines: Vec<_> = table.lines().map(str::to_owned).collect();
+    for (line, row) in lines.iter_mut().skip(1).zip(rows) {
+        if let Some(message) = &row.reply.message {
+            line.push('\n');
+            line.push_str(&screen.wrap(&format!("  {}", Escaped(message)), 2));
+        }
+    }
+    lines.join("\n")
 }
 
 /// Prints a table of the clusters that failed, if any. It follows the output of a list command,
@@ -464,6 +502,23 @@ mod tests {
             serde_json::from_slice::<serde_json::Value>(&out).unwrap(),
             expected
         );
+    }
+
+    #[test]
+    fn screen_shows_an_escaped_message_below_its_row() {
+        let failure = Reply::failure(Outcome::Failed, "denied\nus revoked".into(), None);
+        let receipt = receipt(vec![
+            ("eu", failure),
+            ("us", Reply::new(Outcome::Revoked, ())),
+        ]);
+        let rows = Vec::from_iter(&receipt.clusters);
+
+        insta::assert_snapshot!(outcomes_for_screen(&rows, Screen::with_columns(80)), @r"
+        CLUSTER   TIME                   OUTCOME
+        eu        1970-01-01T00:00:00Z   failed
+          denied\u{a}us revoked
+        us        1970-01-01T00:00:00Z   revoked
+        ");
     }
 
     #[cfg(unix)]

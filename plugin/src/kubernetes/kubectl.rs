@@ -13,6 +13,7 @@ use futures_util::future::join;
 use gatepass_client::os::runtime::block_on;
 use gatepass_client::os::terminal::dialog::RELAY_VARIABLE;
 use gatepass_client::text::escape::Escaped;
+use gatepass_terminal::progress;
 use serde_json::{Deserializer, Value};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::process::{Child, Command};
@@ -148,6 +149,7 @@ pub(crate) fn command(connection: &ConnectionArgs, args: &[&str]) -> Command {
 }
 
 async fn execute(kubectl: &mut Command, show: Show) -> Result<Output, KubectlError> {
+    let _pause = (show != Show::Nothing).then(progress::pause);
     let (stdin, stdout) = match show {
         Show::Everything => (Stdio::inherit(), Stdio::inherit()),
         Show::Messages => (Stdio::inherit(), Stdio::piped()),

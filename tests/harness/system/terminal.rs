@@ -49,10 +49,14 @@ pub struct TerminalOutput {
 
 impl Terminal {
     /// Starts `program` with all standard streams on the terminal. It does not inherit the test's
-    /// environment.
+    /// environment. Colors are off, because they would split the phrases that tests look for.
     pub fn start(program: &Command) -> Self {
         let path = utilities_path();
-        let defaults = [("PATH", path.as_str()), ("TERM", "xterm-256color")];
+        let defaults = [
+            ("PATH", path.as_str()),
+            ("TERM", "xterm-256color"),
+            ("CLICOLOR", "0"),
+        ];
         let (keyboard, mut command) = pty::attach(program, &defaults);
         set_size(&keyboard, COLUMNS.get(), ROWS.get());
         let child = command.spawn().expect("Python starts");

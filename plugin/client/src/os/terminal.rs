@@ -7,6 +7,7 @@ use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
+use gatepass_terminal::message::{self, Kind};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
@@ -246,7 +247,7 @@ pub fn show_error(text: &str) {
             .collect();
         format!("\x1b7\x1b[m\x1b[999H\x1b[9A{lines}\x1b8")
     } else {
-        format!("{text}\n")
+        message::for_stderr(&text, Kind::Error) + "\n"
     };
     let _ = io::stderr().write_all(text.as_bytes());
 }

@@ -8,6 +8,7 @@ use gatepass_break_glass::request::format_time;
 use gatepass_client::error::Error;
 use gatepass_client::os::runtime::block_on;
 use gatepass_client::text::escape::{self, Escaped};
+use gatepass_terminal::{Screen, Tone};
 use serde_json::json;
 use time::OffsetDateTime;
 
@@ -82,6 +83,16 @@ fn fleet_gateways(health: &KitHealth) -> Option<Vec<&str>> {
     })
 }
 
+fn colored_label(severity: Severity) -> String {
+    let tone = match severity {
+        Severity::Failed => Tone::Failure,
+        Severity::Warning => Tone::Warning,
+        Severity::Unknown => Tone::Emphasis,
+    };
+    let label = format!("{:<11}", severity.label());
+    Screen::stdout().unwrap_or_default().paint(tone, &label)
+}
+
 fn render_text(
     kit_statuses: &[KitHealth],
     sessions: &EmergencySessions,
@@ -127,8 +138,8 @@ fn render_text(
         }
         for finding in health.findings(now) {
             lines.push(format!(
-                "  {:<11} {}",
-                finding.severity.label(),
+                "  {} {}",
+                colored_label(finding.severity),
                 escape::message(&finding.message)
             ));
             lines.push(format!("    next:     {}", finding.remedy));

@@ -4,6 +4,7 @@ use gatepass_agent::Key;
 use gatepass_client::config::settings::Settings;
 use gatepass_client::ssh_agent::{AgentError, list_keys};
 use gatepass_client::text::escape::Escaped;
+use gatepass_terminal::progress::wait_for;
 use tokio::time::timeout;
 
 use super::{CHECK_TIMEOUT, CheckResult};
@@ -15,7 +16,8 @@ const CHECK: &str = "session key";
 pub(super) async fn check(settings: &Settings) -> Vec<CheckResult> {
     let to_failure =
         |error: AgentError| CheckResult::failed(CHECK, error.to_string(), error.hint());
-    let (keys, failure) = match timeout(CHECK_TIMEOUT, list_keys(settings)).await {
+    let listing = wait_for("your SSH agent", list_keys(settings));
+    let (keys, failure) = match timeout(CHECK_TIMEOUT, listing).await {
         Ok(Ok(keys)) => (keys, None),
         Ok(Err(error)) => (Vec::new(), Some(to_failure(error))),
         Err(_) => (

@@ -15,6 +15,7 @@ use gatepass_client::oidc::{Provider, Registration};
 use gatepass_client::os::clock::{Clock, describe_offset};
 use gatepass_client::store::Store;
 use gatepass_client::text::hints::{INSPECTION_HINT, SETUP_HINT, login_command};
+use gatepass_terminal::progress::wait_for;
 use time::Duration;
 
 use super::unused::UnusedIssuers;
@@ -175,7 +176,8 @@ async fn check_identity_provider(
         return result;
     };
 
-    match tokio::time::timeout(CHECK_TIMEOUT, provider.probe_login(client)).await {
+    let probe = wait_for(&idp.issuer, provider.probe_login(client));
+    match tokio::time::timeout(CHECK_TIMEOUT, probe).await {
         Ok(Registration::Accepted) => result,
         // This is not a failure, because a firewall may refuse the probe and admit a browser.
         Ok(Registration::Rejected(reason)) => {
@@ -267,7 +269,7 @@ async fn run_probe(
     server: &str,
     probe: impl Future<Output = Result<CheckResult, Error>>,
 ) -> CheckResult {
-    match tokio::time::timeout(CHECK_TIMEOUT, probe).await {
+    match tokio::time::timeout(CHECK_TIMEOUT, wait_for(server, probe)).await {
         Ok(Ok(line)) => line,
         Ok(Err(error)) => CheckResult::error(check, &error),
         Err(_) => CheckResult::failed(

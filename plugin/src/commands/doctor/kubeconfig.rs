@@ -8,6 +8,7 @@ use gatepass_client::error::HINT_MARKER;
 use gatepass_client::store::{Entry, Store};
 use gatepass_client::text::escape::{Escaped, argument};
 use gatepass_client::text::hints::SETUP_HINT;
+use gatepass_terminal::progress::wait_for;
 use serde_json::Value;
 
 use super::{CHECK_TIMEOUT, CheckResult, CheckStatus, MAX_HEAVY_CHECKS};
@@ -93,7 +94,8 @@ async fn check_context(
         return Vec::new();
     }
 
-    let line = check_access(context, target, local_state).await;
+    let subject = format!("kubectl to reach {server}");
+    let line = wait_for(&subject, check_access(context, target, local_state)).await;
     let line = suggest_repair(line, context, target, local_state.certificate_gateways);
     let fallback = (target.uses_gateway() && line.state == CheckStatus::Failed)
         .then(|| fallback_note(&context.name));

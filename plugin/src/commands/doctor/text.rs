@@ -1,6 +1,7 @@
 //! The human-readable output of `doctor`.
 
 use gatepass_client::os::terminal::wrap_words;
+use gatepass_terminal::{Screen, Tone, split_command};
 
 use super::{CheckResult, CheckStatus};
 
@@ -11,11 +12,11 @@ const MAX_WIDTH: usize = 100;
 /// Formats a result for a terminal with so many `columns`. Without a terminal it is one line, which
 /// scripts can filter.
 pub(super) fn format(result: &CheckResult, columns: Option<usize>) -> String {
-    let state = match result.state {
-        CheckStatus::Ok => "ok",
-        CheckStatus::Warning => "WARNING",
-        CheckStatus::Failed => "FAILED",
-        CheckStatus::Unknown => "unknown",
+    let (state, tone) = match result.state {
+        CheckStatus::Ok => ("ok", Tone::Success),
+        CheckStatus::Warning => ("WARNING", Tone::Warning),
+        CheckStatus::Failed => ("FAILED", Tone::Failure),
+        CheckStatus::Unknown => ("unknown", Tone::Emphasis),
     };
     let labels = format!("{state:<9}{:<13}", result.check);
 
@@ -33,24 +34,14 @@ pub(super) fn format(result: &CheckResult, columns: Option<usize>) -> String {
 
     let lines: Vec<_> = lines.iter().map(|line| line.trim_end()).collect();
     let line_break = format!("\n{}", " ".repeat(labels.len()));
-    labels + &lines.join(&line_break)
+    let verdict = Screen::stdout().unwrap_or_default().paint(tone, state);
+    verdict + &labels[state.len()..] + &lines.join(&line_break)
 }
 
 /// Wraps prose, but keeps a command on one line, so that it can be pasted.
 fn wrap_hint(text: &str, width: usize) -> Vec<String> {
-    let colon = [": kubectl ", ": gatepass-issuer "]
-        .iter()
-        .filter_map(|start| text.find(start))
-        .min();
-    let Some(colon) = colon else {
+    let Some((prose, command, rest)) = split_command(text) else {
         return wrap_words(text, width);
-    };
-
-    let (prose, rest) = text.split_at(colon + ": ".len());
-    let (command, rest) = match rest.split_once("; ") {
-        // After a quote, the semicolon may be part of an argument.
-        Some((command, rest)) if !command.contains(['"', '\'']) => (command, rest),
-        _ => (rest, ""),
     };
 
     let mut lines = wrap_words(prose, width);

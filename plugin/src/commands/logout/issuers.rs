@@ -12,6 +12,7 @@ use gatepass_client::issuer::IssuerError;
 use gatepass_client::os::clock::Clock;
 use gatepass_client::session::Session;
 use gatepass_client::ssh_agent::{SshAgent, extra_timeout, with_signing_queue};
+use gatepass_terminal::progress::wait_for;
 use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 
@@ -44,11 +45,8 @@ pub(super) async fn revoke_everywhere(
         for session in &usage.sessions {
             // After a rejection, continue with the next session. After a timeout, skip this
             // issuer's remaining sessions.
-            let result = timeout(
-                request_timeout,
-                revoke_at(session, &usage.trusted, route, ctx.clock, &agent, None),
-            )
-            .await?;
+            let request = revoke_at(session, &usage.trusted, route, ctx.clock, &agent, None);
+            let result = timeout(request_timeout, wait_for(&usage.trusted.url, request)).await?;
             outcome = outcome.and(result);
         }
         Ok::<_, Elapsed>(outcome)
@@ -82,7 +80,7 @@ pub(super) async fn revoke_everywhere(
                 continue;
             }
             Ok(Err(Error::Issuer(IssuerError::LogoutUnsupported(_)))) => {
-                ctx.ui.say(&format!(
+                ctx.footnotes.say(&format!(
                     "kubectl-gatepass: the issuer {} does not support logout, so its credentials \
                      remain valid for a few minutes until they expire; nothing on this machine can \
                      renew them",
@@ -98,7 +96,8 @@ pub(super) async fn revoke_everywhere(
         if may_be_uninstalled {
             let hint = format!("if the cluster still exists: {hint}");
             let warning = with_hint(message, Some(hint));
-            ctx.ui.say(&format!("kubectl-gatepass: WARNING: {warning}"));
+            ctx.footnotes
+                .say(&format!("kubectl-gatepass: WARNING: {warning}"));
         } else {
             ctx.failures.add(message, hint);
         }

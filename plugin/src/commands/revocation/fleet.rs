@@ -17,6 +17,7 @@ use gatepass_api::revocation::verdict::{
 use gatepass_api::revocation::{Revocation, Target, UNKNOWN_NAME};
 use gatepass_client::error::Error;
 use gatepass_escape::Escaped;
+use gatepass_terminal::Screen;
 pub use list::revocations;
 use reqwest::{Method, StatusCode};
 use serde::{Deserialize as _, Serialize};
@@ -26,12 +27,13 @@ use tokio::time::{Instant, sleep};
 use crate::cli::{OutputFormat, RevokeArgs};
 use crate::command_line::CommandLine;
 use crate::commands::revocation::report::{self, NOT_SEEN, with_accounts};
-use crate::commands::revocation::{build_revocation, own_session, targets, typed};
+use crate::commands::revocation::{build_revocation, own_session, summary, targets, typed};
 use crate::fleet;
 use crate::fleet::receipt::{
     Outcome, Receipt, Reply, Row, clusters_by, output_format, print_outcomes,
 };
 use crate::kubernetes::api::{Api, ApiError, revocations_path};
+use crate::screen::Footnotes;
 use crate::system::System;
 
 /// The interval between polls of a revocation's status starts at this value, and doubles up to
@@ -109,17 +111,16 @@ pub fn revoke(
         .to_string();
     let result = receipt.print(system.ui, out, |rows, out| print_outcomes(rows, out));
 
+    let mut footnotes = Footnotes::new(system.ui);
     if is_unknown {
-        system.ui.say(&format!("WARNING: {NOT_SEEN}"));
+        footnotes.say(&format!("WARNING: {NOT_SEEN}"));
     }
     let warnings = clusters_by(&receipt.clusters, |reply| {
         reply.details.as_ref()?.accounts_warning
     });
     for (warning, clusters) in warnings {
         let clusters = Escaped(clusters.join(", "));
-        system
-            .ui
-            .say(&format!("WARNING, for {clusters}: {warning}"));
+        footnotes.say(&format!("WARNING, for {clusters}: {warning}"));
     }
 
     let is_partial = result.is_err()
@@ -128,7 +129,7 @@ pub fn revoke(
             .iter()
             .any(|row| row.reply.outcome == Outcome::Revoked);
     if revocations[0].spec.blocks_username() && is_partial && accounts.is_empty() {
-        system.ui.say(
+        footnotes.say(
             "If the retry finds an account, repeat the original command to block it in all \
                   clusters.",
         );
@@ -136,9 +137,11 @@ pub fn revoke(
 
     if result.is_ok() && !command.dry_run && output == OutputFormat::Text {
         let login_note = report::new_logins_note(&targets, command.block);
-        system.ui.say(&format!(
-            "The revocation is in effect in every cluster above. {login_note}"
-        ));
+        let verdict = "The revocation is in effect in every cluster above.";
+        system.ui.say(&match Screen::stderr() {
+            Some(_) => summary::describe(verdict, command, &targets, &revocations[0], &[]),
+            None => format!("{verdict} {login_note}"),
+        });
     }
     result
 }

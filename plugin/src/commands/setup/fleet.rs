@@ -23,6 +23,7 @@ use gatepass_client::config::settings::{IssuerUrl, Settings, read_pem};
 use gatepass_client::config::trusted_issuers::{TrustedIssuer, TrustedIssuersFile};
 use gatepass_client::error::Error;
 use gatepass_client::store::Store;
+use gatepass_terminal::progress::wait_for;
 use history::History;
 use ownership::Ownership;
 use plan::{ContactedIssuer, Plan, Planner};
@@ -73,13 +74,13 @@ impl FleetSetup<'_> {
         let store = self.settings.store(&self.system.paths)?;
         let responses = for_each_cluster(&selected, async |entry| {
             let ctx = self.auth_context(&entry.url, &store);
-            contact_issuer(
+            let contact = contact_issuer(
                 &ctx,
                 entry,
                 command.idp.clone(),
                 find_pins(&trusted, &entry.url),
-            )
-            .await
+            );
+            wait_for(entry.url.as_str(), contact).await
         })
         .await;
 

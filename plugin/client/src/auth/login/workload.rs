@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use data_encoding::BASE64URL_NOPAD;
 use gatepass_api::{ClusterInfo, Flow, IdentityProvider, Token};
+use gatepass_terminal::progress;
 use serde::Deserialize;
 use serde_json::Value;
 use time::OffsetDateTime;
@@ -149,6 +150,7 @@ impl TokenSource {
                 // concurrent requests to other clusters time out.
                 let command = command.clone();
                 let audience = audience.to_owned();
+                let _pause = progress::pause();
                 let token =
                     tokio::task::spawn_blocking(move || run_command(&command, &audience)).await;
                 Ok(token.expect("running a command does not panic")?)
@@ -246,6 +248,7 @@ fn run_command(command: &[String], audience: &str) -> Result<Token, WorkloadErro
     let [program, arguments @ ..] = command else {
         return Err(source_error("is empty".into()));
     };
+    progress::release_signals();
     let output = Command::new(program)
         .args(
             arguments

@@ -5,6 +5,8 @@ use std::io::{self, IsTerminal as _, Write as _};
 use std::mem;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use gatepass_terminal::message::{self, Kind};
+
 use super::is_completing;
 use crate::os::platform::{can_read_stdin, is_in_raw_mode, write_to_terminal};
 use crate::text::escape;
@@ -19,7 +21,7 @@ static UNSEEN: Mutex<String> = Mutex::new(String::new());
 
 /// Escapes `text` and writes it to stderr.
 pub fn write(text: &str) {
-    let text = escape::message(text);
+    let text = message::for_stderr(&escape::message(text), Kind::Notice);
     // A closed stderr must not abort a login or a ceremony.
     let _ = io::stderr().write_all(text.as_bytes());
 

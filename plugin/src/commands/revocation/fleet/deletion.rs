@@ -9,10 +9,10 @@ use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
 
 use super::AffectedRevocations;
-use super::list::ObjectList;
 use crate::cli::{OutputFormat, UnrevokeArgs};
 use crate::command_line::CommandLine;
 use crate::commands::revocation::deletion::wait_until_gone;
+use crate::commands::revocation::overview::ObjectList;
 use crate::commands::revocation::report::with_target_flags;
 use crate::commands::revocation::{RevocationError, targets, typed};
 use crate::fleet;

@@ -4,11 +4,13 @@ use std::io::{self, Write};
 
 use gatepass_api::revocation::status::Status;
 use gatepass_client::error::Error;
-use serde::{Deserialize, Serialize};
+use gatepass_terminal::Screen;
+use serde::{Deserialize as _, Serialize};
 use serde_json::Value;
 
 use crate::cli::RevocationsArgs;
 use crate::command_line::CommandLine;
+use crate::commands::revocation::overview::{self, ObjectList};
 use crate::fleet;
 use crate::fleet::receipt::{
     Outcome, Receipt, Reply, Row, items_by_cluster, output_format, print_failures,
@@ -16,12 +18,6 @@ use crate::fleet::receipt::{
 use crate::kubernetes::api::{Api, ApiError, revocations_path};
 use crate::output::table;
 use crate::system::System;
-
-/// A Kubernetes list. Its items stay untyped, so that they are printed with every field.
-#[derive(Deserialize)]
-pub(super) struct ObjectList {
-    pub(super) items: Vec<Value>,
-}
 
 #[derive(Serialize)]
 struct Revocations {
@@ -33,7 +29,7 @@ pub fn revocations(
     system: &System<'_>,
     out: &mut impl Write,
 ) -> Result<(), Error> {
-    let output = output_format(Some(&command.output))?;
+    let output = output_format(command.output.as_deref())?;
     let results = fleet::run(
         system,
         &command.selection,
@@ -47,7 +43,19 @@ pub fn revocations(
         output,
         results,
     );
-    receipt.print(system.ui, out, print_revocation_table)
+    let Some(screen) = Screen::stdout() else {
+        return receipt.print(system.ui, out, print_revocation_table);
+    };
+
+    receipt.print(system.ui, out, |rows, out| {
+        if rows.iter().any(|row| row.reply.outcome == Outcome::Listed) {
+            let objects = items_by_cluster(rows, |listed| &listed.revocations)
+                .map(|(cluster, item)| (Some(cluster), item));
+            let table = overview::render(objects, system.clock.now(), screen);
+            writeln!(out, "{table}")?;
+        }
+        print_failures(rows, out)
+    })
 }
 
 async fn list_revocations(api: &Api) -> Result<Reply<Revocations>, ApiError> {

@@ -9,6 +9,7 @@ use gatepass_client::config::settings::{IssuerUrl, Settings};
 use gatepass_client::http::{self, HttpError, Trust};
 use gatepass_client::keys::sha256_hex;
 use gatepass_client::text::document;
+use gatepass_terminal::progress::wait_for;
 use gatepass_text::Reader;
 use serde::de::{self, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
@@ -96,7 +97,7 @@ impl Source {
     pub(super) async fn read(&self, settings: &Settings) -> Result<Vec<Entry>, FleetError> {
         let text = match self {
             Self::Url { url, .. } => {
-                let bytes = download(url, settings.trust(None)).await;
+                let bytes = wait_for(self.as_str(), download(url, settings.trust(None))).await;
                 bytes
                     .map_err(io::Error::other)
                     .and_then(|bytes| READER.decode(&bytes))

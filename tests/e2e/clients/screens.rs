@@ -1,0 +1,84 @@
+//! Colors, progress and layout at a terminal, and their absence everywhere else.
+
+use std::net::TcpListener;
+use std::os::unix::process::ExitStatusExt as _;
+
+use harness::client::machine::Machine;
+use harness::system::terminal::Terminal;
+use harness::system::test_dirs::TestDirs;
+use harness::world::World;
+use rustix::process::Signal;
+
+use crate::assertions::assert_contains;
+
+static DIRS: TestDirs = TestDirs::new("screens");
+
+fn start(machine: &Machine, line: &str) -> Terminal {
+    machine.configure(|config| config["log"] = "off".into());
+    Terminal::start(machine.command("sh").args(["-c", line]))
+}
+
+#[test]
+fn colors_appear_only_for_a_user_at_a_terminal() {
+    let alice = Machine::without_idp(&DIRS.dir("colors"), None, None);
+
+    for (line, has_color) in [
+        ("kubectl-gatepass doctor", true),
+        ("kubectl-gatepass logout https://localhost:1", true),
+        ("NO_COLOR=1 kubectl-gatepass doctor", false),
+        ("TERM=dumb kubectl-gatepass doctor", false),
+        ("CLICOLOR_FORCE=1 kubectl-gatepass doctor 2>&1 | cat", false),
+        ("kubectl-gatepass doctor -o text", false),
+        ("kubectl-gatepass get-credential", false),
+    ] {
+        let output = start(&alice, &format!("unset CLICOLOR; {line}"))
+            .finish()
+            .output;
+
+        assert_contains(&output, "next:");
+        assert_eq!(output.contains('\x1b'), has_color, "{line}: {output}");
+    }
+}
+
+#[test]
+fn ctrl_c_erases_the_line_that_names_a_silent_server() {
+    let alice = Machine::without_idp(&DIRS.dir("silent"), None, None);
+    let server = TcpListener::bind("127.0.0.1:0").expect("a port is free");
+    let port = server.local_addr().expect("the socket is bound").port();
+    let url = format!("https://localhost:{port}");
+
+    let mut setup = start(&alice, &format!("exec kubectl-gatepass setup {url}"));
+    setup.wait_for(&format!("Waiting for {url}"));
+    setup.press("\x03");
+    setup.wait_for_any(&[]);
+
+    assert!(!setup.screen().contains("Waiting"), "{}", setup.screen());
+    assert_eq!(setup.finish().status.signal(), Some(Signal::INT.as_raw()));
+}
+
+#[test]
+fn terminal_gets_summaries_that_a_pipe_does_not() {
+    let world = World::behind_gateway(&DIRS, "summaries");
+    let alice = world.machine_via_gateway("alice");
+    let shown = |line: &str| start(&alice, line).finish().expect_ok().output;
+    let admin = format!(
+        "--kubeconfig='{}'",
+        world.cluster.admin_kubeconfig().display()
+    );
+
+    assert_contains(&shown("kubectl get --raw /api"), "logged in as alice\n");
+    assert_contains(
+        &shown("kubectl-gatepass logout"),
+        "\n  the session is revoked",
+    );
+
+    let revoked = shown(&format!(
+        "kubectl-gatepass revoke {admin} --user=departed --block"
+    ));
+    let (result, _) = revoked.split_once("WARNING").expect("the name is unknown");
+    assert_contains(result, "The block ends in 30 days");
+
+    let list = format!("kubectl-gatepass revocations {admin}");
+    assert_contains(&shown(&list), "  user departed  ");
+    assert_contains(&shown(&format!("{list} | cat")), r#"{"user":"departed"}"#);
+}
