@@ -41,6 +41,7 @@ use crate::ca::keys::secret::SecretError;
 use crate::ca::publish::PublishError;
 use crate::cli::{Cli, Command};
 use crate::clock::Clock;
+use crate::config::authenticators::email_scope_warnings;
 use crate::config::kubeconfig::{ca_hash, render_kubeconfig, setup_line};
 use crate::config::{ConfigError, Configuration, InvalidSetting, RuntimeConfig};
 use crate::key_rotation::RotationError;
@@ -204,11 +205,13 @@ fn offline_problems(
     clock: &Clock,
 ) -> Vec<CheckResult> {
     let webhook = config.notifications.as_ref();
+    let scope_warnings = email_scope_warnings(&config.cluster.authenticators);
     configuration
         .group_prefix_conflict()
         .into_iter()
         .chain(webhook.and_then(|webhook| webhook.read_secrets().err()))
         .map(|problem| CheckResult::Failed(problem.to_string()))
+        .chain(scope_warnings.into_iter().map(CheckResult::Warning))
         .chain(rotate::check_schedule(&config.keys))
         .chain(check::keys::check_undone_changes(
             &config.keys.dropped,

@@ -14,7 +14,7 @@
 //!    result.
 
 pub mod active;
-mod authenticators;
+pub(crate) mod authenticators;
 mod build;
 mod deserialize;
 mod error;

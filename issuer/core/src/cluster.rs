@@ -193,6 +193,16 @@ impl JwtAuthenticator {
 
         scopes.into_iter().map(str::to_owned).collect()
     }
+
+    /// Whether the mapping reads `email_verified`, but this client's logins do not request the
+    /// scope that provides it. The claim does not add that scope to the defaults, because a
+    /// provider rejects every login of a client that may not use it.
+    pub fn lacks_email_scope(&self, client: &Client, advertised: Option<&[String]>) -> bool {
+        let needs_scope = self.mapping.reads_claim("email_verified") && !client.is_for_workloads();
+        let scopes = self.scopes(client, advertised);
+
+        needs_scope && !scopes.iter().any(|scope| scope == "email")
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

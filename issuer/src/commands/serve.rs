@@ -25,6 +25,7 @@ use crate::ca::keys::secret::{self, KeySecret};
 use crate::ca::pods::PodSigner;
 use crate::ca::publish::CaPublisher;
 use crate::clock::Clock;
+use crate::config::authenticators::email_scope_warnings;
 use crate::config::key_loader::ConfiguredLoader;
 use crate::config::reload::{ReloadTargets, Reloader};
 use crate::config::{Configuration, RuntimeConfig};
@@ -376,6 +377,10 @@ fn log_configuration_warnings(configuration: &Configuration, config: &RuntimeCon
             "no identity provider is configured: users cannot log in until you add one to \
              authentication.jwt"
         );
+    }
+
+    for warning in email_scope_warnings(&config.cluster.authenticators) {
+        tracing::warn!("{warning}");
     }
 
     if let Some(problem) = configuration.group_prefix_conflict() {

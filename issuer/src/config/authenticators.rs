@@ -57,6 +57,27 @@ impl Configuration {
     }
 }
 
+/// Warns of each client whose ID tokens may lack the claim `email_verified` that a rule relies on.
+pub(crate) fn email_scope_warnings(authenticators: &[JwtAuthenticator]) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for (position, authenticator) in authenticators.iter().enumerate() {
+        let clients = authenticator.idp.clients.iter();
+        for client in clients.filter(|client| authenticator.lacks_email_scope(client, None)) {
+            warnings.push(format!(
+                "authentication.jwt[{position}] reads the claim `email_verified`, but client {:?} \
+                 does not request the scope `email`. Most providers then omit the claim, so a rule \
+                 with `orValue(true)` admits unverified accounts. Allow that scope at the \
+                 provider, and add it to the entry's `clients[].scopes` (the chart value is \
+                 idp.scopes). That list replaces the default scopes, so also list `openid`, \
+                 `offline_access` and the scopes of your other claims, such as `profile` and \
+                 `groups`",
+                client.id
+            ));
+        }
+    }
+    warnings
+}
+
 fn group_prefix(provider: &file::IdentityProvider) -> Option<&str> {
     provider.claim_mappings.groups.as_ref()?.prefix()
 }

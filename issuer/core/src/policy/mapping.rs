@@ -197,6 +197,14 @@ impl Mapping {
             .chain(expression_claims)
     }
 
+    /// Whether any rule or mapping names this claim.
+    pub(crate) fn reads_claim(&self, claim: &str) -> bool {
+        let requires_claim =
+            |rule: &Rule| matches!(rule, Rule::Claim(required) if required.claim == claim);
+
+        self.claims().any(|name| name == claim) || self.rules.iter().any(requires_claim)
+    }
+
     /// Maps verified claims. `subject_id` is the default UID, and `requested_scopes` lists the
     /// OAuth scopes that the login requested.
     pub fn identity(
@@ -305,6 +313,12 @@ impl Mapping {
                 token.suggest_groups_claims()
             ));
         }
+        if let Some(claim) = self.distributed_claim_in_groups_expression(token) {
+            warnings.push(format!(
+                "you may lack groups, because the ID token has no claim `{claim}`: {}",
+                token.missing_claim_hint(claim)
+            ));
+        }
 
         let uid = match &self.uid {
             Some(source) => token.string(NameKind::Uid, source)?.1,
@@ -394,6 +408,16 @@ impl Mapping {
             return None;
         };
         token.get(claim).is_none().then(|| claim.clone())
+    }
+
+    /// An expression may read optional claims, so only a distributed one means lost groups.
+    fn distributed_claim_in_groups_expression(&self, token: &TokenClaims<'_>) -> Option<&str> {
+        let Some(NameSource::Expression(expression)) = &self.groups else {
+            return None;
+        };
+        expression
+            .claims()
+            .find(|claim| token.is_distributed(claim))
     }
 
     fn map_extra(

@@ -215,3 +215,53 @@ fn documented_username_expressions_refuse_other_domains() {
         assert!(!accepts("alice@example.com.partner.example"));
     }
 }
+
+const VERIFIED_EMAIL: &str = "claims.?email_verified.orValue(true) == true";
+
+#[test]
+fn warns_of_email_verified_without_email_scope() {
+    let username = json!({"expression": "claims.email_verified ? claims.sub : ''"});
+    for provider in [
+        json!({"claimValidationRules": [{"expression": VERIFIED_EMAIL}]}),
+        json!({"claimValidationRules": [{"claim": "email_verified", "requiredValue": "true"}]}),
+        json!({"claimMappings": {"username": username}}),
+    ] {
+        let authenticators = build(&[provider]).unwrap();
+
+        let warnings = email_scope_warnings(&authenticators).concat();
+
+        assert!(warnings.contains("the scope `email`"), "{authenticators:?}");
+    }
+}
+
+#[test]
+fn email_scope_warning_names_only_affected_clients() {
+    let provider = json!({
+        "issuer": {"url": "https://idp.test", "audiences": ["default", "with", "without", "ci"]},
+        "claimMappings": {"username": {"expression": "'corp:' + claims.email"}},
+        "claimValidationRules": [{"expression": VERIFIED_EMAIL}],
+        "clients": [
+            {"clientId": "default"},
+            {"clientId": "with", "scopes": ["openid", "email"]},
+            {"clientId": "without", "scopes": ["openid"]},
+            {"clientId": "ci", "scopes": ["openid"], "flows": ["workload"]},
+        ],
+    });
+    let provider_without_rule = json!({});
+
+    let warnings = email_scope_warnings(&build(&[provider_without_rule, provider]).unwrap());
+
+    assert_eq!(warnings.len(), 1, "{warnings:?}");
+    assert!(warnings[0].starts_with("authentication.jwt[1] "));
+    assert!(warnings[0].contains(r#"client "without""#));
+}
+
+#[test]
+fn rule_on_email_verified_adds_no_scope() {
+    let provider = json!({"claimValidationRules": [{"expression": VERIFIED_EMAIL}]});
+    let authenticator = build(&[provider]).unwrap().remove(0);
+
+    let scopes = authenticator.scopes(&authenticator.idp.clients[0], None);
+
+    assert_eq!(scopes, ["openid", "offline_access"]);
+}

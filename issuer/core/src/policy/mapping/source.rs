@@ -187,14 +187,20 @@ impl<'a> TokenClaims<'a> {
         )
     }
 
-    /// Advice on how to get a missing claim into the token.
-    pub(super) fn missing_claim_hint(&self, claim: &str) -> String {
-        // The token has a reference to the claim instead of its values (a distributed claim, OpenID
-        // Connect Core section 5.6.2). Entra ID does this for users with more than 200 groups.
-        let is_distributed = self
+    /// Whether the token has a reference to the claim instead of its values (OpenID Connect Core
+    /// section 5.6.2). Entra ID does this for users with more than 200 groups.
+    pub(super) fn is_distributed(&self, claim: &str) -> bool {
+        let has_value = self.get(claim).is_some_and(|value| !value.is_null());
+        let has_reference = self
             .get("_claim_names")
             .is_some_and(|names| names.get(claim).is_some());
-        if is_distributed {
+
+        has_reference && !has_value
+    }
+
+    /// Advice on how to get a missing claim into the token.
+    pub(super) fn missing_claim_hint(&self, claim: &str) -> String {
+        if self.is_distributed(claim) {
             return "it has too many values, so the identity provider omits it. In Entra ID, choose \
                     \"Groups assigned to the application\" for this claim"
                 .into();
