@@ -63,6 +63,29 @@ fn assert_line(output: &str, prefix: &str, phrases: &[&str]) {
 }
 
 #[test]
+fn login_warnings_do_not_fail_the_check() {
+    let world = World::with_setup(&DIRS, "login-warnings", |setup| {
+        setup.enable_gateway();
+        setup.edit(|config| {
+            config["authentication"]["jwt"][0]["claimValidationRules"] =
+                json!([{"expression": "claims.?email_verified.orValue(true) == true"}]);
+            client_config(config)["flows"] = json!(["browser", "device"]);
+        });
+    });
+    let page = json!({"verification_uri": "https://other.test/device"});
+    world
+        .idp
+        .set(&json!({"patch": {"device_authorization": page}}));
+
+    let (ok, output) = check(world.issuer.dir(), |_| {});
+
+    assert!(ok, "{output}");
+    assert_line(&output, "WARNING  device flow", &["its own host"]);
+    assert_line(&output, "WARNING", &["does not request the scope `email`"]);
+    assert_line(&world.issuer.log(), "", &["WARN", "the scope `email`"]);
+}
+
+#[test]
 fn online_check_reports_failures_with_fixes() {
     let world = World::with_webhooks(&DIRS, "online", |_| {});
     let api_server =

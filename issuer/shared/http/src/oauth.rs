@@ -4,6 +4,7 @@
 //! `scope` may be a list, and `token_type` may be missing.
 
 mod client_auth;
+pub mod device_code;
 pub mod login_probe;
 
 use std::iter;

@@ -1,5 +1,7 @@
 //! Checks that an identity provider is reachable and accepts login requests.
 
+mod device;
+
 use std::cell::Cell;
 use std::error::Error;
 
@@ -54,13 +56,15 @@ pub(super) async fn check(key: String, authenticator: &JwtAuthenticator) -> Vec<
              `preferred_username`"
         )));
     }
+
+    let advertised_scopes = supported_scopes(&metadata);
     for (position, client) in idp.clients.iter().enumerate() {
         // Workloads have no login page.
         if client.flows == [Flow::Workload] {
             continue;
         }
         let key = format!("{key}.clients[{position}]");
-        let scopes = authenticator.scopes(client, supported_scopes(&metadata).as_deref());
+        let scopes = authenticator.scopes(client, advertised_scopes.as_deref());
         let login = LoginProbe {
             redirect_uri: loopback_redirect_uri(client.redirect_port),
             scopes: scopes.join(" "),
@@ -74,7 +78,22 @@ pub(super) async fn check(key: String, authenticator: &JwtAuthenticator) -> Vec<
             format!("login with client ID {}", client.id),
             login.check().await,
         ));
+
+        if client.flows.contains(&Flow::Device) {
+            results.push(device::check(&login, &idp.issuer).await);
+        }
+
+        let has_offline_warning = authenticator.lacks_email_scope(client, None);
+        let lacks_scope = authenticator.lacks_email_scope(client, advertised_scopes.as_deref());
+        if lacks_scope && !has_offline_warning {
+            results.push(Warning(format!(
+                "claim email_verified: the provider does not advertise the scope `email`, so \
+                 logins do not request it. Make sure that ID tokens have the claim, or list all \
+                 scopes, including `email`, in {key}.scopes"
+            )));
+        }
     }
+
     let supported_claims = metadata.get("claims_supported").and_then(Value::as_array);
     let supported_claims: Option<Vec<&str>> =
         supported_claims.map(|claims| claims.iter().filter_map(Value::as_str).collect());

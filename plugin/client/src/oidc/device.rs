@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use chrono::DateTime;
 use gatepass_api::IdentityProvider;
+use gatepass_http::oauth::device_code::{check_verification_urls, normalize};
 use gatepass_http::oauth::{self, Client, TokenResponse};
 use oauth2::http::StatusCode;
 use oauth2::{
@@ -12,7 +13,6 @@ use oauth2::{
     StandardDeviceAuthorizationResponse as DeviceCode,
 };
 use serde_json::Value;
-use url::Url;
 
 use super::transport::{Transport, is_refusal};
 use super::{ErrorKind, OidcError, Provider, TOKEN_RESPONSE};
@@ -56,7 +56,8 @@ impl Provider {
 
         // The user has not logged in yet, so a refusal concerns the scopes or the flow.
         let code = result.map_err(|error| error.for_login(&requested.scopes, ErrorKind::Device))?;
-        self.check_verification_urls(&code)?;
+        check_verification_urls(&code, &self.idp.issuer)
+            .map_err(|problem| OidcError::new(&self.idp, ErrorKind::Device, problem))?;
         Ok(DeviceAuthorization { code, verifier })
     }
 
@@ -94,26 +95,6 @@ impl Provider {
         response.map_err(|error| transport.classify_error(error))
     }
 
-    /// Accepts only URLs on the provider's own host. A malicious provider could otherwise relay
-    /// another provider's device code, and be logged in there as the user who approves it.
-    fn check_verification_urls(&self, code: &DeviceCode) -> Result<(), OidcError> {
-        let provider_url = Url::parse(&self.idp.issuer).ok();
-        let is_on_provider_host = |url: &Url| {
-            url.scheme() == "https" && url.host() == provider_url.as_ref().and_then(Url::host)
-        };
-        // Reject a `verification_uri_complete` that does not parse as a URL. It is shown as a QR
-        // code, and a phone could still open an address embedded in the text.
-        let complete_uri = code.verification_uri_complete();
-        let is_complete_uri_valid = complete_uri
-            .is_none_or(|url| Url::parse(url.secret()).is_ok_and(|url| is_on_provider_host(&url)));
-        if is_complete_uri_valid && is_on_provider_host(code.verification_uri().url()) {
-            return Ok(());
-        }
-
-        let problem = "its verification URL is not an https URL on its own host";
-        Err(OidcError::new(&self.idp, ErrorKind::Device, problem))
-    }
-
     /// Polls until the user approves the login. The caller must apply a timeout.
     pub(crate) async fn poll_for_tokens(
         &self,
@@ -134,31 +115,6 @@ impl Provider {
             ErrorKind::Device,
         )
     }
-}
-
-/// Rewrites common deviations from RFC 8628 section 3.2 that oauth2 rejects.
-fn normalize(mut response: HttpResponse) -> HttpResponse {
-    let Ok(Value::Object(mut members)) = serde_json::from_slice(response.body()) else {
-        return response;
-    };
-
-    for name in ["expires_in", "interval"] {
-        let seconds = members.remove(name).and_then(|value| match value {
-            Value::String(quoted) => quoted.parse().ok(),
-            other => other.as_f64(),
-        });
-        // Limited to `u32`, so that oauth2 cannot overflow when it adds these values to a time.
-        members.extend(seconds.map(|seconds: f64| (name.into(), (seconds.ceil() as u32).into())));
-    }
-
-    // Drafts of the RFC used `verification_url`. oauth2 treats it as an alias, and rejects a
-    // response with both names as a duplicate field.
-    if members.contains_key("verification_uri") {
-        members.remove("verification_url");
-    }
-
-    *response.body_mut() = Value::Object(members).to_string().into_bytes();
-    response
 }
 
 /// Polls until the provider returns tokens or an error. oauth2 honors `interval`,
@@ -274,24 +230,6 @@ mod tests {
             "verification_uri": "https://idp/device",
             "expires_in": 600,
         })
-    }
-
-    #[test]
-    fn accepts_nonstandard_device_code_responses() {
-        for (name, value, interval) in [
-            ("expires_in", json!("600"), 5),
-            ("expires_in", json!(600.0), 5),
-            ("interval", json!("7"), 7),
-            ("interval", json!(""), 5),
-            ("verification_url", json!("https://idp/device"), 5),
-        ] {
-            let mut body = device_code_json();
-            body[name] = value;
-            let response = normalize(HttpResponse::new(body.to_string().into_bytes()));
-            let code: DeviceCode = serde_json::from_slice(response.body()).unwrap();
-            let seconds = (code.expires_in().as_secs(), code.interval().as_secs());
-            assert_eq!(seconds, (600, interval), "{body}");
-        }
     }
 
     /// Runs the flow at a provider that sends `failures`, then a code, and then denies the login.

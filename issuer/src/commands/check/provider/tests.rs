@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use gatepass_api::Binding;
-use gatepass_core::policy::mapping::{Mapping, NameSource, PrefixedClaim};
+use gatepass_core::policy::mapping::{Expression, Mapping, NameSource, PrefixedClaim};
 use gatepass_core::token::idp::IdentityProvider;
 use serde_json::json;
 
@@ -11,13 +11,13 @@ use crate::oidc::jwks::tests::{FakeProvider, METADATA};
 /// Runs the check against a provider whose metadata also has the members in `extra_metadata`, and
 /// returns the output.
 async fn run_check(provider: &FakeProvider, extra_metadata: Value) -> String {
-    run_check_with_secret(provider, extra_metadata, None).await
+    run_check_with(provider, extra_metadata, |_| {}).await
 }
 
-async fn run_check_with_secret(
+async fn run_check_with(
     provider: &FakeProvider,
     extra_metadata: Value,
-    secret: Option<&str>,
+    configure: impl FnOnce(&mut JwtAuthenticator),
 ) -> String {
     let issuer = provider.idp.issuer();
     let mut metadata = provider.idp.metadata(&format!("{issuer}/jwks"));
@@ -35,11 +35,11 @@ async fn run_check_with_secret(
         scopes: None,
         parameters: Default::default(),
         redirect_port: None,
-        public_secret: secret.map(Into::into),
+        public_secret: None,
         flows: vec![Flow::Browser],
         binding: Binding::Required,
     };
-    let authenticator = JwtAuthenticator {
+    let mut authenticator = JwtAuthenticator {
         idp: IdentityProvider {
             issuer: issuer.to_owned(),
             clients: vec![client],
@@ -51,6 +51,8 @@ async fn run_check_with_secret(
             ..Mapping::new(claim_source("preferred_username"))
         },
     };
+    configure(&mut authenticator);
+
     let results = check("jwt[0]".into(), &authenticator).await;
     let lines: Vec<_> = results.iter().map(CheckResult::to_string).collect();
     lines.join("\n")
@@ -147,7 +149,10 @@ async fn secret_fails_only_if_header_and_form_are_rejected() {
     ] {
         provider.respond_with("/token", 400, None, &json!({"error": error}).to_string());
 
-        let report = run_check_with_secret(&provider, json!({}), Some("s")).await;
+        let report = run_check_with(&provider, json!({}), |authenticator| {
+            authenticator.idp.clients[0].public_secret = Some("s".into());
+        })
+        .await;
 
         assert_eq!(
             report.contains("rejected the client secret"),
@@ -226,4 +231,101 @@ async fn advertised_encryption_fails_only_at_authentik() {
             .to_string()
             .contains("Encryption Key")
     );
+}
+
+#[tokio::test]
+async fn warns_if_scope_of_email_verified_is_not_advertised() {
+    let provider = FakeProvider::start().await;
+    let read_email = |authenticator: &mut JwtAuthenticator| {
+        let username = Expression::new("claims.email_verified ? claims.email : ''", "claims");
+        authenticator.mapping.username = NameSource::Expression(username.unwrap());
+    };
+
+    for (scope, expects_warning) in [("profile", true), ("email", false)] {
+        let metadata = json!({"scopes_supported": ["openid", scope]});
+
+        let report = run_check_with(&provider, metadata, read_email).await;
+
+        let has_warning = report.contains("WARNING  claim email_verified");
+        assert_eq!(has_warning, expects_warning, "{report}");
+    }
+}
+
+fn enable_device_flow(authenticator: &mut JwtAuthenticator) {
+    authenticator.idp.clients[0].flows.push(Flow::Device);
+}
+
+/// Returns the line about the device flow, at a provider whose device endpoint sends this response.
+async fn check_device_flow(provider: &FakeProvider, status: u16, body: &Value) -> String {
+    provider.respond_with("/device", status, None, &body.to_string());
+    let endpoint = format!("{}/device", provider.idp.issuer());
+    let metadata = json!({"device_authorization_endpoint": endpoint});
+
+    let report = run_check_with(provider, metadata, enable_device_flow).await;
+
+    let line = report.lines().find(|line| line.contains("device flow"));
+    line.expect(&report).to_owned()
+}
+
+/// A code that the plugin accepts, although its lifetime is a string.
+fn device_code(provider: &FakeProvider) -> Value {
+    json!({
+        "device_code": "d",
+        "user_code": "u",
+        "verification_uri": provider.idp.issuer(),
+        "expires_in": "600",
+    })
+}
+
+#[tokio::test]
+async fn accepts_device_code_that_plugin_accepts() {
+    let provider = FakeProvider::start().await;
+
+    let line = check_device_flow(&provider, 200, &device_code(&provider)).await;
+
+    assert!(line.starts_with("ok"), "{line}");
+}
+
+#[tokio::test]
+async fn warns_of_device_page_that_plugin_refuses() {
+    let provider = FakeProvider::start().await;
+    for (member, url) in [
+        ("verification_uri", "https://other.test/device"),
+        ("verification_uri", "http://127.0.0.1/device"),
+        ("verification_uri_complete", "https://other.test/device"),
+    ] {
+        let mut code = device_code(&provider);
+        code[member] = url.into();
+
+        let line = check_device_flow(&provider, 200, &code).await;
+
+        assert!(line.starts_with("WARNING"), "{line}");
+        assert!(line.contains("not an https URL on its own host"), "{line}");
+    }
+}
+
+#[tokio::test]
+async fn warns_if_provider_issues_no_device_code() {
+    let provider = FakeProvider::start().await;
+    for (status, body, reason) in [
+        (400, json!({"error": "invalid_client"}), "invalid_client"),
+        (503, json!("unavailable"), "neither a device code"),
+    ] {
+        let line = check_device_flow(&provider, status, &body).await;
+
+        assert!(line.starts_with("WARNING"), "{line}");
+        assert!(line.contains(reason), "{line}");
+    }
+}
+
+#[tokio::test]
+async fn warns_of_missing_device_endpoint_only_if_flow_is_enabled() {
+    let provider = FakeProvider::start().await;
+    let warning = "WARNING  device flow with client ID gatepass: the provider's metadata has no";
+
+    let enabled = run_check_with(&provider, json!({}), enable_device_flow).await;
+    let disabled = run_check(&provider, json!({})).await;
+
+    assert!(enabled.contains(warning), "{enabled}");
+    assert!(!disabled.contains("device"), "{disabled}");
 }
