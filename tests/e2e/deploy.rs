@@ -7,6 +7,7 @@ mod direct_mode;
 mod eks;
 pub(crate) mod helm;
 pub(crate) mod manual;
+mod migration;
 mod packages;
 mod playground;
 mod recording;

@@ -182,7 +182,7 @@ impl Idp {
     }
 
     /// Changes or adds an account: `groups`, `username`, `password`, `emailVerified`,
-    /// `secondFactor`.
+    /// `secondFactor`, and `claims`, which overrides claims or removes those that are null.
     pub fn set_user(&self, sub: &str, changes: &Value) {
         let mut body = changes.clone();
         body["sub"] = json!(sub);

@@ -146,6 +146,7 @@ const clients = () => [
     ...(settings.redirectPort && { application_type: 'web', redirect_uris: [`http://127.0.0.1:${settings.redirectPort}/callback`] }),
     ...(settings.webRedirect?.includes('localhost') === false && { redirect_uris: ['http://127.0.0.1/callback', settings.webRedirect] }),
   }),
+  client('kubelogin'),
   settings.webRedirect && client('gatepass-web', {
     application_type: 'web', redirect_uris: [settings.webRedirect], token_endpoint_auth_method: 'client_secret_basic', client_secret: 'web secret',
     ...(settings.backchannelUri && { backchannel_logout_uri: settings.backchannelUri }),
@@ -167,7 +168,9 @@ function loadAccount(sub, token) {
   const groups = user.groups.length <= settings.groupLimit ? { groups: user.groups }
     : { _claim_names: { groups: 'src1' }, _claim_sources: { src1: { endpoint: `${issuer}/getMemberObjects` } } };
   const names = { email: user.email, email_verified: user.emailVerified ?? true, preferred_username: user.username ?? sub, name: user.name };
-  return { accountId: sub, claims: async (use) => ({ sub, ...(use !== 'id_token' || !settings.leanIdToken) && { ...names, ...groups } }) };
+  const claims = { ...names, ...groups };
+  merge(claims, user.claims ?? {});
+  return { accountId: sub, claims: async (use) => ({ sub, ...(use !== 'id_token' || !settings.leanIdToken) && claims }) };
 }
 
 const postBackchannel = (url, { method, headers, body }) => new Promise((resolve, reject) => {
@@ -182,7 +185,7 @@ const postBackchannel = (url, { method, headers, body }) => new Promise((resolve
   req.end(String(body));
 });
 
-const SCOPES = { openid: ['sub'], offline_access: [], email: ['email', 'email_verified'], profile: ['preferred_username', 'name'], groups: ['groups'] };
+const SCOPES = { openid: ['sub'], offline_access: [], email: ['email', 'email_verified', 'hd'], profile: ['preferred_username', 'name'], groups: ['groups'], org: ['department'] };
 
 function buildProvider() {
   const allowedScopes = settings.scopes?.split(' ') ?? Object.keys(SCOPES);

@@ -45,15 +45,26 @@ impl ManualLogin {
 
     /// Like `new`, with a chosen login time.
     pub fn at_time(idp: &Idp, user: &str, login_time: i64) -> Self {
+        Self::with_client(idp, user, login_time, CLIENT_ID, &SCOPES)
+    }
+
+    /// Like `at_time`, with a choice of OAuth client and scopes.
+    pub fn with_client(
+        idp: &Idp,
+        user: &str,
+        login_time: i64,
+        client_id: &str,
+        scopes: &[&str],
+    ) -> Self {
         let keys = fakes::ClientSession::new(login_time.unsigned_abs());
         let verifier = b64(fakes::salt(0));
         let redirect_uri = "http://127.0.0.1/callback";
         let challenge = b64(sha256(&verifier));
         let query = [
             ("response_type", "code"),
-            ("client_id", CLIENT_ID),
+            ("client_id", client_id),
             ("redirect_uri", redirect_uri),
-            ("scope", &SCOPES.join(" ")),
+            ("scope", &scopes.join(" ")),
             ("prompt", "consent"),
             ("state", "the-test-is-its-own-browser"),
             ("nonce", &keys.nonce()),
@@ -87,7 +98,7 @@ impl ManualLogin {
             idp,
             &[
                 ("grant_type", "authorization_code"),
-                ("client_id", CLIENT_ID),
+                ("client_id", client_id),
                 ("redirect_uri", redirect_uri),
                 ("code", &code),
                 ("code_verifier", &verifier),
