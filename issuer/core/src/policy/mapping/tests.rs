@@ -164,7 +164,7 @@ fn warns_if_groups_expression_reads_distributed_claim() {
     for text in [
         "claims.roles + claims.?groups.orValue([])",
         "has(claims.groups) ? claims.groups.filter(g, g.startsWith('k8s-')) : claims.roles",
-        "'groups' in claims ? claims['groups'] : claims.roles",
+        "has(claims.groups) ? claims['groups'] : claims.roles",
     ] {
         let identity = identity_with_groups(text, json!({"_claim_names": {"groups": "src1"}}));
 
