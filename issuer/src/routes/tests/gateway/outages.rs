@@ -1,0 +1,85 @@
+//! What clients receive while the API server fails.
+
+use super::*;
+
+#[tokio::test]
+async fn returns_503_if_api_server_rejects_issuer_credentials() {
+    let unauthorized_routes =
+        |_: &App| Router::new().route("/version", get(async || StatusCode::UNAUTHORIZED));
+    let (status, body) = GatewayFixture::with_api_routes(unauthorized_routes)
+        .await
+        .list_pods(&[("x-status", "401")])
+        .await;
+    assert_eq!(status, 503);
+    assert!(
+        body["message"]
+            .as_str()
+            .unwrap()
+            .contains("the issuer's own credentials"),
+        "{body}"
+    );
+    // A 401 from a pod, a kubelet or another API is forwarded to the client.
+    let fixture = GatewayFixture::new().await;
+    for path in [
+        "/api/v1/namespaces/default/pods/web/proxy/admin",
+        "/api/v1/namespaces/default/pods/web/log",
+        "/apis/metrics.k8s.io/v1beta1/nodes",
+    ] {
+        let (status, body) = fixture
+            .get_with_key(path, Some(&fixture.key_id), &[("x-status", "401")])
+            .await;
+        assert_eq!(status, 401, "{path}: {body}");
+    }
+}
+
+#[tokio::test]
+async fn impersonation_review_times_out() {
+    let never_responds = async || {
+        // From here on, the clock advances automatically to the next timer.
+        tokio::time::pause();
+        std::future::pending::<()>().await;
+    };
+    let fixture = GatewayFixture::with_api_routes(|_| {
+        Router::new().route(SELF_ACCESS_REVIEWS, post(never_responds))
+    })
+    .await;
+    let started = tokio::time::Instant::now();
+    let response = fixture
+        .start_request(Request::get("/api/v1/pods"), &[("impersonate-user", "bob")])
+        .await;
+    assert_eq!(response.status(), 503);
+    assert!(response.headers().contains_key("retry-after"));
+    assert!(
+        started.elapsed().as_secs() < 60,
+        "the gateway must time out the review"
+    );
+}
+
+#[tokio::test]
+async fn sends_retry_after_only_when_retry_is_safe() {
+    let fixture = GatewayFixture::with_api_routes(|_| {
+        let disconnects = async || -> () { panic!("the API server closes the connection") };
+        let routes = Router::new().route("/api/v1/pods", get(disconnects).post(disconnects));
+        routes.route(
+            SELF_ACCESS_REVIEWS,
+            post(async || StatusCode::INTERNAL_SERVER_ERROR),
+        )
+    })
+    .await;
+    for (method, is_retry_safe) in [("GET", true), ("POST", false)] {
+        let response = fixture
+            .start_request(Request::get("/api/v1/pods").method(method), &[])
+            .await;
+        let has_retry_after = response.headers().contains_key("retry-after");
+        assert_eq!(
+            (response.status().as_u16(), has_retry_after),
+            (503, is_retry_safe),
+            "{method}"
+        );
+    }
+    // A failed impersonation review is an outage, not a denial.
+    assert_eq!(
+        fixture.list_pods(&[("impersonate-user", "bob")]).await.0,
+        503
+    );
+}
