@@ -228,7 +228,8 @@ async fn check_gateway(configuration: &Configuration) -> CheckResult {
 
     match impersonation_probe::probe(&server, &[]).await {
         Err(kube::Error::Api(status))
-            if status.code == 403 && impersonation_probe::is_limited_to_other_names(&server).await =>
+            if status.code == 403
+                && impersonation_probe::is_limited_to_other_names(&server, &[]).await =>
         {
             Warning(format!(
                 "gateway: impersonation is not tested, because the issuer's role limits it to \

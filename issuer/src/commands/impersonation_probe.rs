@@ -1,7 +1,7 @@
 //! Tests whether the gateway may impersonate users. Their own requests cannot show that, because
 //! the API server also responds with 403 if a user lacks a permission.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,8 +25,12 @@ pub(super) const NAME: &str = "gatepass-check";
 const INTERVAL: Duration = Duration::from_secs(30);
 /// Timeout for a request, including a new connection.
 const TIMEOUT: Duration = CONNECT_TIMEOUT.saturating_add(Duration::from_secs(10));
-/// Constrained impersonation has one rule for resources, and one for other paths.
-const PATHS: [&str; 2] = ["/api/v1/namespaces/default", "/version"];
+/// RBAC lets every user read this path by default. A request for a resource would put a denial in
+/// the API server's audit log, and admission webhooks can block a SelfSubjectReview.
+const PATH: &str = "/version";
+const AUTHENTICATION_GROUP: &str = "authentication.k8s.io";
+/// The keys that every user's `extra` has.
+const COMMON_EXTRA_KEYS: [&str; 2] = [EXTRA_CREDENTIAL_ID, EXTRA_SESSION];
 
 /// Tells `observer` whether each probe was denied. Other failures say nothing about permissions.
 pub(super) async fn probe_forever(
@@ -37,11 +41,13 @@ pub(super) async fn probe_forever(
     loop {
         sleep(INTERVAL).await;
         let cluster = current_cluster();
+        let extra_keys = mapped_extra_keys(&cluster);
 
-        match probe(&api_server, &mapped_extra_keys(&cluster)).await {
+        match probe(&api_server, &extra_keys).await {
             Ok(()) => observer(false),
             Err(kube::Error::Api(status))
-                if status.code == 403 && is_limited_to_other_names(&api_server).await =>
+                if status.code == 403
+                    && is_limited_to_other_names(&api_server, &extra_keys).await =>
             {
                 observer(false)
             }
@@ -61,17 +67,13 @@ pub(super) async fn probe_forever(
 /// Succeeds if the API server accepts the impersonation, whatever the user may do.
 pub(super) async fn probe(api_server: &ApiServer, extra_keys: &[&str]) -> kube::Result<()> {
     let client = client(api_server, NAME, extra_keys)?;
+    let request = Request::get(PATH).body(Vec::new());
+    let request = request.map_err(kube::Error::HttpError)?;
 
-    for path in PATHS {
-        let request = Request::get(path).body(Vec::new());
-        let request = request.map_err(kube::Error::HttpError)?;
-        match with_timeout(client.request_text(request)).await {
-            Ok(_) => {}
-            Err(kube::Error::Api(status)) if denies_impersonated_user(&status) => {}
-            Err(error) => return Err(error),
-        }
+    match with_timeout(client.request_text(request)).await {
+        Err(kube::Error::Api(status)) if denies_impersonated_user(&status) => Ok(()),
+        result => result.map(drop),
     }
-    Ok(())
 }
 
 /// If the impersonation itself is denied, the message names the issuer's account instead.
@@ -81,30 +83,70 @@ fn denies_impersonated_user(status: &Status) -> bool {
 
 /// Whether the issuer's role lists the names that it may impersonate, and omits [`NAME`]. A denied
 /// probe then says nothing about real users.
-pub(super) async fn is_limited_to_other_names(api_server: &ApiServer) -> bool {
+pub(super) async fn is_limited_to_other_names(api_server: &ApiServer, extra_keys: &[&str]) -> bool {
     let review = rules(api_server.clone().into_client()).await;
-    review.is_ok_and(|review| lists_only_other_names(&review.resource_rules))
+    review.is_ok_and(|review| lists_only_other_names(&review.resource_rules, extra_keys))
 }
 
-/// Users, groups and the other attributes each have their own list, which can span several rules.
-fn lists_only_other_names(rules: &[ResourceRule]) -> bool {
-    let is_impersonation = |verb: &String| verb == "impersonate" || verb == "impersonate:user-info";
-    let rules = rules
-        .iter()
-        .filter(|rule| rule.verbs.iter().any(is_impersonation));
+/// A list of names explains a denial only if the rules suffice for some user.
+fn lists_only_other_names(rules: &[ResourceRule], extra_keys: &[&str]) -> bool {
+    // One verb must allow all attributes. The verb determines the API group of users and groups.
+    let modes = [
+        ("impersonate", ""),
+        ("impersonate:user-info", AUTHENTICATION_GROUP),
+    ];
 
-    let mut allows_probe: BTreeMap<&str, bool> = BTreeMap::new();
-    for rule in rules {
-        let names = rule.resource_names.as_deref().unwrap_or_default();
-        let is_allowed = names.is_empty() || names.iter().any(|name| name == NAME);
-        for resource in rule.resources.iter().flatten() {
-            *allows_probe.entry(resource.as_str()).or_default() |= is_allowed;
+    modes.into_iter().any(|(verb, api_group)| {
+        let names = |api_group, resource: &str| allowed_names(rules, verb, api_group, resource);
+        let extra = |key: &str| names(AUTHENTICATION_GROUP, &format!("userextras/{key}"));
+
+        let mut attributes = vec![
+            names(api_group, "users"),
+            names(AUTHENTICATION_GROUP, "uids"),
+        ];
+        attributes.extend(COMMON_EXTRA_KEYS.map(extra));
+        if attributes.contains(&AllowedNames::None) {
+            return false;
         }
-    }
 
-    // The gateway never impersonates a service account.
-    allows_probe.remove("serviceaccounts");
-    allows_probe.values().any(|is_allowed| !is_allowed)
+        // A user may have none of these, so they need no rule.
+        attributes.push(names(api_group, "groups"));
+        attributes.extend(extra_keys.iter().copied().map(extra));
+        attributes.contains(&AllowedNames::OnlyOthers)
+    })
+}
+
+/// The values of one attribute that the issuer may impersonate.
+#[derive(PartialEq)]
+enum AllowedNames {
+    None,
+    OnlyOthers,
+    IncludingProbe,
+}
+
+fn allowed_names(
+    rules: &[ResourceRule],
+    verb: &str,
+    api_group: &str,
+    resource: &str,
+) -> AllowedNames {
+    let covers =
+        |list: &[String], value: &str| list.iter().any(|item| item == value || item == "*");
+    let applicable = rules.iter().filter(|rule| {
+        covers(&rule.verbs, verb)
+            && covers(rule.api_groups.as_deref().unwrap_or_default(), api_group)
+            && covers(rule.resources.as_deref().unwrap_or_default(), resource)
+    });
+
+    let mut allowed = AllowedNames::None;
+    for rule in applicable {
+        let names = rule.resource_names.as_deref().unwrap_or_default();
+        if names.is_empty() || names.iter().any(|name| name == NAME) {
+            return AllowedNames::IncludingProbe;
+        }
+        allowed = AllowedNames::OnlyOthers;
+    }
+    allowed
 }
 
 /// The permissions of the client's user.
@@ -128,9 +170,7 @@ pub(super) fn client(
     group: &str,
     extra_keys: &[&str],
 ) -> kube::Result<Client> {
-    let keys = [EXTRA_CREDENTIAL_ID, EXTRA_SESSION]
-        .iter()
-        .chain(extra_keys);
+    let keys = COMMON_EXTRA_KEYS.iter().chain(extra_keys);
     let extra = keys.map(|&key| (key.into(), vec![NAME.into()]));
 
     let user = AuthInfo {
@@ -152,42 +192,4 @@ pub(super) fn mapped_extra_keys(cluster: &Cluster) -> Vec<&str> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn rule(resource: &str, name: &str) -> ResourceRule {
-        ResourceRule {
-            verbs: vec!["impersonate".into()],
-            resources: Some(vec![resource.into()]),
-            resource_names: Some(vec![name.into()]),
-            ..ResourceRule::default()
-        }
-    }
-
-    #[test]
-    fn each_attribute_has_its_own_list_of_names() {
-        let separate_lists = [rule("users", NAME), rule("groups", "dev")];
-        let one_list = [rule("groups", NAME), rule("groups", "dev")];
-
-        assert!(lists_only_other_names(&separate_lists));
-        assert!(!lists_only_other_names(&one_list));
-    }
-
-    #[test]
-    fn rule_without_names_allows_every_name() {
-        let named = rule("groups", "dev");
-        let unrestricted = ResourceRule {
-            resource_names: None,
-            ..named.clone()
-        };
-
-        assert!(!lists_only_other_names(&[named, unrestricted]));
-    }
-
-    #[test]
-    fn rule_for_a_service_account_does_not_excuse_a_denial() {
-        let rules = [rule("serviceaccounts", "viewer")];
-
-        assert!(!lists_only_other_names(&rules));
-    }
-}
+mod tests;

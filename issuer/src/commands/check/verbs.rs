@@ -58,7 +58,8 @@ pub(super) async fn check(configuration: &Configuration) -> Option<CheckResult> 
 
     Some(CheckResult::Warning(format!(
         "gateway: the issuer's role lacks {}, so the API server refuses such requests from every \
-         user. To update the role, follow docs/upgrades.md#upgrade-the-issuer",
+         user, except in namespaces where a RoleBinding allows them. To update the role, follow \
+         docs/upgrades.md#upgrade-the-issuer",
         missing.join(", ")
     )))
 }

@@ -12,6 +12,33 @@ use super::{assert_line, check};
 static DIRS: TestDirs = TestDirs::new("impersonation-probe");
 
 #[test]
+fn causes_no_denied_request() {
+    let dir = DIRS.dir("audit-log");
+    let (policy_file, log_file) = (dir.join("policy.json"), dir.join("audit.jsonl"));
+    let policy = json!({
+        "apiVersion": "audit.k8s.io/v1", "kind": "Policy",
+        "omitStages": ["RequestReceived"], "rules": [{"level": "Metadata"}],
+    });
+    fs::write(&policy_file, policy.to_string()).expect("the test directory is writable");
+    let policy_flag = format!("--audit-policy-file={}", policy_file.display());
+    let log_flag = format!("--audit-log-path={}", log_file.display());
+    let world = World::behind_gateway_with(&DIRS, "audited", &[&policy_flag, &log_flag]);
+
+    let (_, output) = check(world.issuer.dir(), |_| {});
+    assert_line(&output, "ok       gateway", &["can impersonate"]);
+
+    let probes = until("the API server has logged the probe", || {
+        let log = fs::read_to_string(&log_file).ok()?;
+        let mut events: Vec<Value> = log.lines().flat_map(serde_json::from_str).collect();
+        events.retain(|event| event["impersonatedUser"]["username"] == "gatepass-check");
+        (!events.is_empty()).then_some(events)
+    });
+    for event in probes {
+        assert_eq!(event["responseStatus"]["code"], 200, "{event}");
+    }
+}
+
+#[test]
 fn passes_where_version_is_restricted() {
     let world = World::behind_gateway_with(&DIRS, "version", &[]);
     for binding in ["system:discovery", "system:public-info-viewer"] {
@@ -103,12 +130,15 @@ fn reports_the_loss_of_either_constrained_rule() {
     let role: Value = serde_json::from_str(&role).expect("JSON");
     let rules = role["rules"].as_array().expect("a list");
 
-    for lost_key in ["resources", "nonResourceURLs"] {
+    for (lost_key, complaint) in [
+        ("resources", "WARNING  gateway"),
+        ("nonResourceURLs", "FAILED   gateway"),
+    ] {
         let remaining = rules.iter().filter(|rule| rule[lost_key] != json!(["*"]));
         let remaining: Vec<_> = remaining.collect();
 
         for (rules, expected) in [
-            (json!(remaining), "FAILED   gateway"),
+            (json!(remaining), complaint),
             (json!(rules), "ok       gateway"),
         ] {
             let patch = json!({"rules": rules}).to_string();
