@@ -26,14 +26,20 @@ pub(super) async fn honors_constrained_verbs(
     username: &str,
 ) -> Result<bool, Rejection> {
     let request = Request::get("/version").body(Body::empty());
-    let (_, version) = fetch_json(api_server, request.expect("the request is valid")).await?;
-    if let Some(minor) = effective_minor(&serde_json::from_value(version).unwrap_or_default()) {
-        return Ok(minor >= 36);
+    let (_, version) = fetch_json(api_server, request.expect("the request is valid"))
+        .await
+        .and_then(fail_if_throttled)?;
+    match effective_minor(&serde_json::from_value(version).unwrap_or_default()) {
+        Some(..35) => return Ok(false),
+        Some(36..) => return Ok(true),
+        // 1.35 has the verbs behind an alpha feature gate, and some clusters restrict `/version`.
+        Some(35) | None => {}
     }
 
-    // Some clusters restrict `/version`. If the issuer lacks the verb `impersonate`, then the API
-    // server must have honored the issuer's own constrained verbs.
-    let spec = json!({"resourceAttributes": {"verb": "impersonate", "resource": "users", "name": username}});
+    // If the issuer lacks the verb `impersonate`, then the API server must have honored the
+    // issuer's own constrained verbs.
+    let attributes = json!({"verb": "impersonate", "resource": "users", "name": username});
+    let spec = json!({"resourceAttributes": attributes});
     let (_, review) =
         create_review(api_server, SELF_ACCESS_REVIEWS, &HeaderMap::new(), &spec).await?;
     Ok(review["status"]["allowed"] == false && review["status"]["evaluationError"].is_null())
@@ -57,7 +63,21 @@ pub(super) async fn create_review(
         header::CONTENT_TYPE,
         HeaderValue::from_static("application/json"),
     );
-    send_review(api_server, path, headers, Body::from(review.to_string())).await
+    send_review(api_server, path, headers, Body::from(review.to_string()))
+        .await
+        .and_then(fail_if_throttled)
+}
+
+/// A 429 for one of the gateway's own requests says nothing about the user's permissions.
+fn fail_if_throttled(
+    (status, body): (StatusCode, Value),
+) -> Result<(StatusCode, Value), Rejection> {
+    if status == StatusCode::TOO_MANY_REQUESTS {
+        return Err(Rejection::unavailable(
+            "the API server is too busy to check permissions",
+        ));
+    }
+    Ok((status, body))
 }
 
 /// Forwards a client's access review, impersonating the client's user. kubectl sends protobuf,

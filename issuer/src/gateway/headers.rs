@@ -306,7 +306,7 @@ fn identity_headers(user: &str, uid: &str, groups: &[String]) -> Result<HeaderMa
 /// a username the request would run with the issuer's own permissions.
 fn name_header_value(name: &str) -> Result<HeaderValue, Rejection> {
     if let Some(prefix) = reserved_prefix(name) {
-        return Err(Rejection::reserved_name(prefix));
+        return Err(Rejection::reserved_name(name, prefix));
     }
 
     let is_valid = !name.is_empty() && name.trim() == name;

@@ -99,10 +99,10 @@ impl Rejection {
     }
 
     /// Names with this prefix cannot be impersonated.
-    pub(super) fn reserved_name(prefix: &str) -> Self {
+    pub(super) fn reserved_name(name: &str, prefix: &str) -> Self {
         let message = format!(
-            "the gateway cannot impersonate `{prefix}…` names; use the API server's own address \
-             instead"
+            "the gateway cannot impersonate `{prefix}…` names, such as \"{name}\"; use the API \
+             server's own address instead"
         );
         Self::new(StatusCode::FORBIDDEN, "Forbidden", message)
     }

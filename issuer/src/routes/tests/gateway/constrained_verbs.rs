@@ -67,12 +67,26 @@ async fn unknown_version_requires_an_issuer_that_is_constrained_itself() {
 }
 
 #[tokio::test]
+async fn constrained_issuer_shows_the_alpha_gate_only_on_1_35() {
+    let (fixture, version) = fixture(json!({"allowed": false})).await;
+
+    for (info, status) in [
+        (json!({"gitVersion": "v1.35.2"}), 200),
+        (json!({"gitVersion": "v1.34.2"}), 403),
+    ] {
+        version.send((StatusCode::OK, Json(info.clone()))).unwrap();
+        assert_eq!(fixture.list_pods(AS_BOB).await.0, status, "{info}");
+    }
+}
+
+#[tokio::test]
 async fn failed_version_request_is_an_outage_and_not_a_refusal() {
     let (fixture, version) = fixture(json!({"allowed": true})).await;
-    version
-        .send((StatusCode::BAD_GATEWAY, Json(Value::Null)))
-        .unwrap();
 
-    assert_eq!(fixture.list_pods(AS_BOB).await.0, 503);
+    for status in [StatusCode::BAD_GATEWAY, StatusCode::TOO_MANY_REQUESTS] {
+        version.send((status, Json(Value::Null))).unwrap();
+        assert_eq!(fixture.list_pods(AS_BOB).await.0, 503, "{status}");
+    }
+
     assert!(fixture.refusal_reasons().await.is_empty());
 }

@@ -83,3 +83,28 @@ async fn sends_retry_after_only_when_retry_is_safe() {
         503
     );
 }
+
+async fn with_throttled_reviews() -> GatewayFixture {
+    let routes = Router::new().route(SELF_ACCESS_REVIEWS, post(StatusCode::TOO_MANY_REQUESTS));
+    GatewayFixture::with_api_routes(|_| routes).await
+}
+
+#[tokio::test]
+async fn throttled_impersonation_review_is_an_outage_and_not_a_refusal() {
+    let fixture = with_throttled_reviews().await;
+
+    let (status, body) = fixture.list_pods(&[("impersonate-user", "bob")]).await;
+
+    assert_eq!(status, 503);
+    assert!(body.to_string().contains("too busy"), "{body}");
+    assert!(fixture.refusal_reasons().await.is_empty());
+}
+
+#[tokio::test]
+async fn client_gets_the_429_for_its_own_review() {
+    let fixture = delegation::with_delegation(with_throttled_reviews().await).await;
+
+    let (status, _) = fixture.post(SELF_ACCESS_REVIEWS, &[], &json!({})).await;
+
+    assert_eq!(status, 429);
+}

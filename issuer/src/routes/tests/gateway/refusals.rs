@@ -89,6 +89,21 @@ async fn records_forbidden_reserved_and_malformed_impersonation() {
 }
 
 #[tokio::test]
+async fn names_the_reserved_group_that_was_refused() {
+    let fixture = GatewayFixture::new().await;
+    let headers = [
+        ("impersonate-user", "bob"),
+        ("impersonate-group", "system:masters"),
+    ];
+
+    fixture.list_pods(&headers).await;
+
+    let record = fixture.refusals().await.remove(0);
+    let message = record["refused"]["message"].as_str().unwrap();
+    assert!(message.contains("\"system:masters\""), "{message}");
+}
+
+#[tokio::test]
 async fn records_a_revocation_before_or_during_an_access_review() {
     static HAS_REVIEW: Notify = Notify::const_new();
     let never_responds = async || {
