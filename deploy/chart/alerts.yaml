@@ -116,13 +116,25 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: A configured certificate expires soon, and the issuer does not renew it
-      description: Run `gatepass-issuer check`, which names it. See docs/keys.md.
+      description: >-
+        Run `gatepass-issuer check`, which names it. If it names none, restart the issuer, which still uses a certificate that you have
+        replaced. See docs/keys.md.
   - alert: GatepassCertificateExpired
     expr: gatepass_certificate_expiry_seconds < time()
     labels: {severity: critical}
     annotations:
       summary: A configured certificate has expired
-      description: Run `gatepass-issuer check`, which names it. See docs/keys.md.
+      description: >-
+        Run `gatepass-issuer check`, which names it. If it names none, restart the issuer, which still uses a certificate that you have
+        replaced. See docs/keys.md.
+  # Only a warning, because a proxy or users' machines may trust CAs that the issuer does not know.
+  - alert: GatepassServingCertificateUntrusted
+    expr: gatepass_serving_certificate_untrusted == 1
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: The issuer's serving certificate fails verification, so users may be unable to connect
+      description: The issuer's log and `gatepass-issuer check` give the reason. See docs/keys.md#serving-certificate.
   - alert: GatepassIdentityProviderFailing
     expr: gatepass_identity_providers_failing > 0
     for: 2m

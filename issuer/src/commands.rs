@@ -218,6 +218,7 @@ fn offline_problems(
             clock(),
         ))
         .chain(check::keys::check_expiries(&config.expiries, clock()))
+        .chain(check::keys::check_serving_chain(config, clock()))
         .collect()
 }
 

@@ -25,6 +25,7 @@ pub(crate) mod key_loader;
 pub mod kubeconfig;
 pub mod reload;
 pub(crate) mod sections;
+pub mod serving_chain;
 mod values;
 
 pub use build::{RuntimeConfig, ServingValidity, Webhooks};

@@ -3,7 +3,7 @@
 
 mod direct;
 mod extra;
-pub(super) mod keys;
+pub(crate) mod keys;
 mod kits;
 mod provider;
 mod proxy;
@@ -131,6 +131,7 @@ pub async fn online(
 
     let other_results = issuer
         .into_iter()
+        .chain(keys::check_pinned_ca(cluster))
         .chain(api_server)
         .chain(verbs)
         .chain(kits::check(cluster))

@@ -11,6 +11,7 @@ use crate::ca::signer::Signer;
 use crate::config::expiry::Expiry;
 use crate::config::sections::key_rotation::LoadedKeys;
 use crate::config::sections::recording::Recording;
+use crate::config::serving_chain::ServingChain;
 use crate::config::{Notifications, RuntimeConfig, Web};
 use crate::oidc::jwks::JwksSources;
 
@@ -22,6 +23,7 @@ pub struct ActiveConfig {
     /// The age of the keys, and the state of their rotation.
     pub keys: LoadedKeys,
     pub expiries: Vec<Expiry>,
+    pub serving_chain: Option<ServingChain>,
     pub web: Arc<Web>,
     pub recording: Option<Arc<Recording>>,
     pub notifications: Option<Arc<Notifications>>,
@@ -41,6 +43,7 @@ impl ActiveConfig {
             signer: config.signer,
             keys: config.keys,
             expiries: config.expiries,
+            serving_chain: config.serving_chain,
             web: Arc::new(config.web),
             recording: config.recording,
             notifications: config.notifications,

@@ -29,6 +29,7 @@ use super::sections::notifications::Notifications;
 use super::sections::recording::Recording;
 use super::sections::sudo::build_roles;
 use super::sections::web::Web;
+use super::serving_chain::ServingChain;
 use super::values::File;
 use super::{ConfigError, InvalidSetting, at_key};
 use crate::ca::keys::secret::entries;
@@ -48,6 +49,7 @@ pub struct RuntimeConfig {
     /// The age of the keys, and the state of their rotation.
     pub keys: LoadedKeys,
     pub expiries: Vec<Expiry>,
+    pub serving_chain: Option<ServingChain>,
     /// Signs pod certificates.
     pub(crate) pod_ca: Option<PodCa>,
     pub web: Web,
@@ -139,6 +141,7 @@ impl RuntimeConfig {
             cluster,
             keys,
             expiries: expiry::list(config, signer.ca().validity()),
+            serving_chain: ServingChain::new(config),
             signer: Arc::new(signer),
             tls,
             validity,

@@ -1,13 +1,19 @@
 //! When the configured certificates expire.
 
+use std::time::Duration;
+
 use gatepass_core::flows::exchange::Validity;
 use gatepass_core::timestamp::Timestamp;
 use x509_cert::Certificate;
+use x509_cert::ext::pkix::{AuthorityKeyIdentifier, SubjectKeyIdentifier};
 
 use super::file::Configuration;
 use super::values::File;
 use crate::ca::pki;
 use crate::kubernetes::kubeconfig;
+
+const POD_CA: &str = "podCertificates.certificate";
+const KUBECONFIG: &str = "revocation.kubeconfig";
 
 /// The certificate that determines how long a setting works.
 #[derive(Clone, Copy, Debug)]
@@ -24,13 +30,28 @@ impl Expiry {
     pub(crate) fn is_near(&self, now: Timestamp) -> bool {
         is_renewal_overdue(self.validity, now)
     }
+
+    /// Whether the issuer reads this certificate only at startup.
+    pub(crate) fn needs_restart(&self) -> bool {
+        [POD_CA, KUBECONFIG].contains(&self.setting)
+    }
+}
+
+/// The expiries of the certificates that are in use after a reload.
+pub(super) fn after_reload(old: &[Expiry], new: &[Expiry]) -> Vec<Expiry> {
+    let reloaded = new.iter().filter(|expiry| !expiry.needs_restart());
+    let kept = old.iter().filter(|expiry| expiry.needs_restart());
+    reloaded.chain(kept).copied().collect()
 }
 
 /// Whether at most a tenth of the lifetime remains. A fixed period would always apply to a
 /// short-lived certificate.
 pub(super) fn is_renewal_overdue(validity: Validity, now: Timestamp) -> bool {
-    let lifetime = validity.not_after.since(validity.not_before);
-    now >= validity.not_after - lifetime / 10
+    now >= validity.not_after - lifetime(validity) / 10
+}
+
+fn lifetime(validity: Validity) -> Duration {
+    validity.not_after.since(validity.not_before)
 }
 
 pub(super) fn list(config: &Configuration, client_ca: Validity) -> Vec<Expiry> {
@@ -68,12 +89,9 @@ pub(super) fn list(config: &Configuration, client_ca: Validity) -> Vec<Expiry> {
             "webhooks.clients.ca",
             webhooks.and_then(|webhooks| bundle(&webhooks.clients.ca)),
         ),
+        (POD_CA, pods.and_then(|pods| signing_ca(&pods.certificate))),
         (
-            "podCertificates.certificate",
-            pods.and_then(|pods| signing_ca(&pods.certificate)),
-        ),
-        (
-            "revocation.kubeconfig",
+            KUBECONFIG,
             config
                 .revocation
                 .kubeconfig
@@ -103,7 +121,10 @@ fn chain(pem: &str, authority: Option<&File>) -> Option<Validity> {
     let (leaf, cas) = chain.split_first()?;
 
     let is_needed = |ca: &&Certificate| {
-        let is_replaced = cas.iter().chain(&trusted).any(|other| replaces(other, ca));
+        let is_replaced = cas
+            .iter()
+            .chain(&trusted)
+            .any(|other| replaces(other, ca, leaf));
         // A CA may still deliver an expired cross-certificate for old clients.
         let predates_leaf = pki::validity(ca).not_after < pki::validity(leaf).not_before;
         let leads_to_trusted_ca = chain.iter().any(|child| is_issuer(ca, child))
@@ -117,13 +138,48 @@ fn chain(pem: &str, authority: Option<&File>) -> Option<Validity> {
         .min_by_key(|validity| validity.not_after)
 }
 
-fn replaces(new: &Certificate, old: &Certificate) -> bool {
-    new.tbs_certificate().subject() == old.tbs_certificate().subject()
-        && pki::validity(new).not_after > pki::validity(old).not_after
+/// When the last certificate in a chain expires that can have signed the leaf. `None` if the chain
+/// has no such certificate.
+pub(super) fn of_direct_issuer(pem: &str) -> Option<Timestamp> {
+    let chain = certificates(pem);
+    let (leaf, cas) = chain.split_first()?;
+
+    cas.iter()
+        .filter(|ca| is_issuer(ca, leaf) && key_ids_match(ca, leaf) != Some(false))
+        .map(|ca| pki::validity(ca).not_after)
+        .max()
+}
+
+/// The total lifetime of the longest-lived certificate in a bundle.
+pub(crate) fn longest_lifetime(pem: &str) -> Option<Duration> {
+    certificates(pem)
+        .iter()
+        .map(pki::validity)
+        .map(lifetime)
+        .max()
+}
+
+/// Whether clients can verify `leaf` with `new` once `old` has expired.
+fn replaces(new: &Certificate, old: &Certificate, leaf: &Certificate) -> bool {
+    let has_same_name = new.tbs_certificate().subject() == old.tbs_certificate().subject();
+    let has_same_key = new.tbs_certificate().subject_public_key_info()
+        == old.tbs_certificate().subject_public_key_info();
+    let expires_later = pki::validity(new).not_after > pki::validity(old).not_after;
+    let needs_old_key = key_ids_match(old, leaf) == Some(true);
+
+    has_same_name && expires_later && (has_same_key || !needs_old_key)
 }
 
 fn is_issuer(parent: &Certificate, child: &Certificate) -> bool {
     parent.tbs_certificate().subject() == child.tbs_certificate().issuer()
+}
+
+/// Whether `child` names the key of `parent` as its signer. `None` if either lacks the key ID.
+fn key_ids_match(parent: &Certificate, child: &Certificate) -> Option<bool> {
+    let (parent, child) = (parent.tbs_certificate(), child.tbs_certificate());
+    let (_, subject) = parent.get_extension::<SubjectKeyIdentifier>().ok()??;
+    let (_, authority) = child.get_extension::<AuthorityKeyIdentifier>().ok()??;
+    Some(authority.key_identifier? == subject.0)
 }
 
 fn certificates(pem: &str) -> Vec<Certificate> {

@@ -21,7 +21,9 @@ use tokio::task::JoinSet;
 use crate::clock::Clock;
 use crate::config::active::{ActiveConfig, SharedConfig};
 use crate::config::sections::signer::SignerConfig;
-use crate::config::{ConfigError, Configuration, InvalidSetting, RuntimeConfig, ServingValidity};
+use crate::config::{
+    ConfigError, Configuration, InvalidSetting, RuntimeConfig, ServingValidity, expiry,
+};
 use crate::oidc::jwks::JwksSources;
 use crate::server::SharedListenerConfig;
 
@@ -108,6 +110,8 @@ pub struct Reloader {
     is_rejected: bool,
     /// The last warning about a serving certificate, so that it is logged once.
     warning: Option<String>,
+    /// Whether clients could not verify the serving certificate at the last poll.
+    is_untrusted: bool,
     /// The task that refreshes the identity providers' signing keys. It is aborted when this set is
     /// dropped.
     jwks_refresh: JoinSet<()>,
@@ -123,6 +127,7 @@ impl Reloader {
             targets,
             is_rejected: false,
             warning: None,
+            is_untrusted: false,
             jwks_refresh: JoinSet::new(),
         };
         reloader.restart_jwks_refresh();
@@ -180,6 +185,7 @@ impl Reloader {
         }
 
         self.check_serving_certificates(now);
+        self.check_serving_chain(now);
         POLL_INTERVAL
     }
 
@@ -273,6 +279,7 @@ impl Reloader {
         }
         let has_webhooks = config.webhooks.is_some();
         let mut active = ActiveConfig::new(config, Arc::new(jwks));
+        active.expiries = expiry::after_reload(&targets.config.load().expiries, &active.expiries);
         // If the `webhooks` section was removed, the listener runs until a restart and must keep
         // accepting the API servers. Rejecting them would lock out every user whose requests depend
         // on the authorization webhook.
@@ -294,6 +301,20 @@ impl Reloader {
         let jwks = Arc::clone(&self.targets.config.load().jwks);
         self.jwks_refresh = JoinSet::new();
         self.jwks_refresh.spawn(jwks.refresh_forever());
+    }
+
+    /// Logs one warning when clients can no longer verify the serving certificate.
+    fn check_serving_chain(&mut self, now: Timestamp) {
+        let active = self.targets.config.load();
+        let chain = active.serving_chain.as_ref();
+        let problem = chain.and_then(|chain| chain.verify(now).err());
+
+        if let Some(problem) = &problem
+            && !self.is_untrusted
+        {
+            tracing::warn!(%problem, "clients may be unable to verify the serving certificate");
+        }
+        self.is_untrusted = problem.is_some();
     }
 
     /// Logs one warning before a serving certificate expires, and another after it has expired.

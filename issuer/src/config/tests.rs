@@ -7,6 +7,7 @@ mod loading;
 mod providers;
 mod proxies;
 mod schema;
+mod serving_chain;
 mod settings;
 
 use std::os::unix::fs::PermissionsExt as _;

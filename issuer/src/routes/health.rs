@@ -159,6 +159,10 @@ fn update_gauges(health: &Health, now: Timestamp) {
         gauges.certificate_expiry.set(time.to_unix());
     }
 
+    let chain = active.serving_chain.as_ref();
+    let is_untrusted = chain.is_some_and(|chain| chain.verify(now).is_err());
+    gauges.certificate_untrusted.set(is_untrusted.into());
+
     let is_refused = health.config_status.load().refused;
     gauges.configuration_refused.set(is_refused.into());
 

@@ -1,30 +1,59 @@
-//! What `check` reports about certificates that expire, and about the Secret that holds the keys.
+//! What `check` reports about certificates, and about the Secret that holds the keys.
 
 use std::path::Path;
 use std::time::Duration;
 
+use gatepass_core::cluster::Cluster;
 use gatepass_core::timestamp::Timestamp;
 
 use super::CheckResult::{self, Failed, Warning};
 use crate::ca::keys::secret::dropped::DroppedKeys;
 use crate::ca::keys::secret::{self, KeyLoader as _};
-use crate::config::Configuration;
-use crate::config::expiry::Expiry;
+use crate::config::expiry::{self, Expiry};
 use crate::config::key_loader::ConfiguredLoader;
+use crate::config::{Configuration, RuntimeConfig};
 use crate::key_rotation::Installation;
 use crate::kubernetes::store::error_message;
+
+/// A little under a year, so that a CA for one year passes.
+const MIN_PINNED_CA_DAYS: u64 = 360;
 
 pub(crate) fn check_expiries(expiries: &[Expiry], now: Timestamp) -> Vec<CheckResult> {
     let near = expiries.iter().filter(|expiry| expiry.is_near(now));
     near.map(|expiry| {
+        let advice = if expiry.needs_restart() {
+            "Replace it, and then restart the issuer"
+        } else {
+            "Replace it"
+        };
         Warning(format!(
-            "{}: a certificate expires at {}, and the issuer does not renew it. Replace it: see \
+            "{}: a certificate expires at {}, and the issuer does not renew it. {advice}: see \
              docs/keys.md",
             expiry.setting,
             expiry.time().to_rfc3339()
         ))
     })
     .collect()
+}
+
+pub(crate) fn check_serving_chain(config: &RuntimeConfig, now: Timestamp) -> Option<CheckResult> {
+    let problem = config.serving_chain.as_ref()?.verify(now).err()?;
+    Some(Warning(problem.to_string()))
+}
+
+/// Warns if users pin a short-lived CA. Tools replace such a CA before it is near its expiry, so no
+/// other warning would precede the outage.
+pub(crate) fn check_pinned_ca(cluster: &Cluster) -> Option<CheckResult> {
+    let lifetime = expiry::longest_lifetime(cluster.issuer_ca.as_deref()?)?;
+    let days = lifetime.as_secs() / (24 * 3600);
+
+    (days < MIN_PINNED_CA_DAYS).then(|| {
+        Warning(format!(
+            "serving CA: users pin a CA whose lifetime is only {days} day(s). When it expires or \
+             gets a new key, kubectl and the break-glass kits that pin it stop working. Use a CA \
+             that lasts for years: see docs/helm-chart.md#use-cert-manager"
+        ))
+    })
 }
 
 /// Warns for a day after the replicas have undone a change to the Secret.

@@ -1,12 +1,16 @@
 //! Runs the reloader one read at a time against real files that change between reads.
 
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use clap::Parser as _;
 
 use super::*;
+use crate::ca::pki;
 use crate::cli::{Cli, Command};
+use crate::commands::check::keys::check_expiries;
 use crate::commands::init;
 
 const NOW: Timestamp = Timestamp::from_unix(1_790_000_000);
@@ -389,6 +393,48 @@ async fn warns_before_serving_certificate_expires() {
         .store(NOW.add_seconds(3290 * DAY).to_unix(), Ordering::Relaxed);
     fixture.settle().await;
     assert!(fixture.reloader.warning.is_some());
+}
+
+#[tokio::test]
+async fn keeps_warning_about_certificates_that_only_a_restart_replaces() {
+    let write_secret = |path: PathBuf, text: String| {
+        std::fs::write(&path, text).unwrap();
+        std::fs::set_permissions(path, Permissions::from_mode(0o600)).unwrap();
+    };
+    let install_certificate = |fixture: &Fixture, created_at| {
+        let ca = pki::generate_ca("shared", &[], created_at).unwrap();
+        write_secret(fixture.path("shared.crt"), ca.pem());
+        write_secret(fixture.path("shared.key"), ca.key().serialize_pem());
+    };
+    let warnings =
+        |fixture: &Fixture| check_expiries(&fixture.reloader.targets.config.load().expiries, NOW);
+
+    let fixture = Fixture::new();
+    let kubeconfig = serde_json::json!({
+        "current-context": "a",
+        "contexts": [{"name": "a", "context": {"cluster": "a", "user": "a"}}],
+        "users": [{"name": "a", "user": {"client-certificate": "shared.crt"}}],
+    });
+    write_secret(fixture.path("api.kubeconfig"), kubeconfig.to_string());
+    fixture.replace("# kubeconfig: FILE", "kubeconfig: api.kubeconfig #");
+    fixture.replace(
+        "apiVersion:",
+        "podCertificates: {certificate: shared.crt, key: shared.key}\napiVersion:",
+    );
+    install_certificate(&fixture, NOW.add_seconds(-3600 * DAY));
+    let mut fixture = Fixture::load(fixture.dir, "issuer.yaml");
+
+    install_certificate(&fixture, NOW);
+    fixture.settle().await;
+
+    assert_eq!(fixture.status().needs_restart, ["podCertificates"]);
+    assert_eq!(warnings(&fixture).len(), 2);
+    for warning in warnings(&fixture) {
+        assert!(warning.to_string().contains("then restart"), "{warning}");
+    }
+
+    let restarted = Fixture::load(fixture.dir, "issuer.yaml");
+    assert!(warnings(&restarted).is_empty());
 }
 
 /// Kubernetes mounts files as symlinks through `..data`, which it repoints to a new directory. The

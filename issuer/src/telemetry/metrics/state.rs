@@ -15,6 +15,7 @@ pub(crate) struct StateGauges {
     pub(crate) configuration_refused: Gauge,
     pub(crate) certificate_expiry: Gauge,
     pub(crate) expiring_certificates: Gauge,
+    pub(crate) certificate_untrusted: Gauge,
     pub(crate) failing_providers: Gauge,
     pub(crate) impersonation_denied: Gauge,
 }
@@ -67,6 +68,14 @@ impl StateGauges {
             "expiring_certificates",
             help,
             self.expiring_certificates.clone(),
+        );
+
+        let help = "1 while `listen.tls.certificate` fails verification against \
+                    `listen.tls.authority`, or the CA that signed it has expired";
+        registry.register(
+            "serving_certificate_untrusted",
+            help,
+            self.certificate_untrusted.clone(),
         );
 
         let help = "Identity providers from which the last fetch returned no usable signing key";

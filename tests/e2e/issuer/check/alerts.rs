@@ -4,6 +4,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use harness::issuer::Issuer;
+use harness::net::pki::TestCa;
 use harness::system::paths::{root, unix_time};
 use harness::system::process::{combined_output, until, write_atomically, write_secret};
 use harness::system::test_dirs::TestDirs;
@@ -107,4 +108,30 @@ fn warns_before_the_serving_certificate_expires() {
     );
     let (_, output) = check(issuer.dir(), |_| {});
     assert_line(&output, "WARNING  listen.tls.certificate", &["expires at"]);
+}
+
+#[test]
+fn reports_a_serving_certificate_from_another_ca() {
+    let world = World::behind_gateway(&DIRS, "another-ca");
+    let issuer = &world.issuer;
+    wait_for_sample(issuer, "gatepass_serving_certificate_untrusted 0");
+
+    TestCa::new("another")
+        .server()
+        .write(issuer.dir(), "serving");
+    issuer.send_sighup();
+
+    wait_for_sample(issuer, "gatepass_serving_certificate_untrusted 1");
+    until("the issuer has logged a warning", || {
+        issuer
+            .log()
+            .find("unable to verify the serving certificate")
+    });
+    let (_, output) = check(issuer.dir(), |_| {});
+    assert_line(
+        &output,
+        "WARNING  listen.tls.certificate",
+        &["UnknownIssuer"],
+    );
+    assert_line(&output, "FAILED   issuer", &["UnknownIssuer"]);
 }

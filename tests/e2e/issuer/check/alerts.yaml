@@ -121,6 +121,7 @@ tests:
   - {series: 'gatepass_impersonation_denied', values: 1 1 0 1x15 0x5}
   - {series: 'gatepass_key_sync_failing', values: 1 1 0 1x15 0x5}
   - {series: 'gatepass_configuration_refused', values: 1 1 0 1x15 0x5}
+  - {series: 'gatepass_serving_certificate_untrusted', values: 1 1 0 1x15 0x5}
   promql_expr_test:
   - {expr: *firing, eval_time: 1m, exp_samples: []}
   - expr: *firing
@@ -135,6 +136,7 @@ tests:
     - {labels: '{alertname="GatepassImpersonationDenied", severity="critical"}', value: 1}
     - {labels: '{alertname="GatepassKeySyncFailing", severity="critical"}', value: 1}
     - {labels: '{alertname="GatepassConfigurationRefused", severity="warning"}', value: 1}
+    - {labels: '{alertname="GatepassServingCertificateUntrusted", severity="warning"}', value: 1}
   - {expr: *firing, eval_time: 20m, exp_samples: []}
 
 - name: a warning precedes a certificate's expiry
