@@ -246,10 +246,12 @@ tls:
   # The name of a Secret with tls.crt and tls.key.
   secret: ""
   # A cert-manager issuer to use instead, such as {kind: ClusterIssuer, name: letsencrypt}. An ACME issuer needs a DNS-01 solver, because
-  # the Service has no port 80. The pods do not start until the certificate exists.
+  # the Service has no port 80. The pods do not start until the certificate exists. The certificate has no common name, so use
+  # `tls.secret` if your CA requires one, as Vault does by default.
   issuerRef: {}
-  # The PEM CA of the serving certificate, if that CA is private. To use the Secret's own ca.crt instead, set
-  # config.listen.tls.authority to /run/tls/ca.crt.
+  # The PEM CA of the serving certificate, if that CA is private. Users and break-glass kits pin it, so it must keep its key for years.
+  # With cert-manager's defaults, a CA gets a new key after 60 days, which locks every user out. See docs/helm-chart.md. If the Secret's
+  # own ca.crt is long-lived, you can set config.listen.tls.authority to /run/tls/ca.crt instead.
   ca: ""
 
 # The web dashboard. See docs/dashboard.md. It requires `tls` or `terminatingProxy`, and an additional redirect URI at the identity provider.

@@ -7,6 +7,8 @@ metadata:
   labels: {{- include "gatepass.labels" $ | nindent 4 }}
 spec:
   secretName: {{ include "gatepass.tls" $ | quote }}
-  dnsNames: [{{ (include "gatepass.routes" $ | fromYaml).backendName | quote }}]
+  {{- $name := (include "gatepass.routes" $ | fromYaml).backendName }}
+  {{- $isAddress := regexMatch "^[0-9.]+$|:" $name }}
+  {{ ternary "ipAddresses" "dnsNames" $isAddress }}: [{{ $name | quote }}]
   issuerRef: {{- toYaml . | nindent 4 }}
 {{- end }}

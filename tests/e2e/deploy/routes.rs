@@ -424,6 +424,21 @@ fn narrowed_policy_admits_break_glass_clients() {
 
 #[test]
 #[ignore = "extended: needs Helm"]
+fn certificate_lists_an_ip_address_as_such() {
+    for (url, address) in [
+        ("https://192.0.2.1", "192.0.2.1"),
+        ("https://[fd00::1]:8443", "fd00::1"),
+    ] {
+        let rendered = Rendered::new(&json!({"url": url, "tls": {"issuerRef": {"name": "ca"}}}));
+
+        let spec = &rendered.get("Certificate")["spec"];
+        assert_eq!(spec["ipAddresses"], json!([address]));
+        assert!(spec["dnsNames"].is_null(), "{spec}");
+    }
+}
+
+#[test]
+#[ignore = "extended: needs Helm"]
 fn public_and_backend_cas_are_separate() {
     let (public, backend) = (TestCa::new("public").pem(), TestCa::new("backend").pem());
     let mut values = with_terminating_proxy(json!({
