@@ -306,20 +306,40 @@ fn write_stdout(text: &[u8]) -> Result<(), CommandError> {
         .map_err(io_error("cannot write to standard output"))
 }
 
-fn log_to_stderr(level: tracing::Level) {
+fn log_filter(level: tracing::Level) -> Targets {
     // `--log` applies only to this crate, because other crates' trace output could contain tokens.
-    let filter = Targets::new()
+    Targets::new()
         .with_default(tracing::Level::WARN)
         .with_target("gatepass_issuer", level)
         .with_target("gatepass_recordings", level)
         // The issuer already logs the errors that kube_client returns, so they would otherwise
         // appear twice.
-        .with_target("kube_client", LevelFilter::OFF);
+        .with_target("kube_client", LevelFilter::OFF)
+        // h2 warns about stray frames, with which an anonymous client could flood the log.
+        .with_target("h2", LevelFilter::OFF)
+}
+
+fn log_to_stderr(level: tracing::Level) {
     let json_layer = tracing_subscriber::fmt::layer()
         .json()
         .flatten_event(true)
         .with_writer(io::stderr);
     tracing_subscriber::registry()
-        .with(json_layer.with_filter(filter))
+        .with(json_layer.with_filter(log_filter(level)))
         .init();
+}
+
+#[cfg(test)]
+mod tests {
+    use tracing::Level;
+
+    use super::*;
+
+    #[test]
+    fn log_omits_warnings_about_http2_frames() {
+        let filter = log_filter(Level::INFO);
+
+        assert!(!filter.would_enable("h2::proto::ping_pong", &Level::WARN));
+        assert!(filter.would_enable("kube_runtime::watcher", &Level::WARN));
+    }
 }

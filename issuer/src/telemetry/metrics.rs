@@ -18,7 +18,6 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::metrics::histogram::Histogram;
-use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 use state::StateGauges;
 use tokio::time::Instant;
@@ -297,8 +296,12 @@ impl Metrics {
                     before the first sync";
         registry.register("revocation_view_age_seconds", help, age);
 
-        let version = Info::new([("version", env!("CARGO_PKG_VERSION"))]);
-        registry.register("build", "The version of the running issuer", version);
+        // Parsers of Prometheus's classic format reject the whole page if it has the type `info`.
+        let build = Family::<_, Gauge>::default();
+        build
+            .get_or_create(&[("version", env!("CARGO_PKG_VERSION"))])
+            .set(1);
+        registry.register("build_info", "The version of the running issuer", build);
 
         let mut text = String::new();
         encode(&mut text, &registry).expect("writing to a String cannot fail");
@@ -311,6 +314,8 @@ impl Metrics {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use gatepass_core::policy::authorize::DenyReason;
     use gatepass_core::policy::revocation::Mode;
 
@@ -341,6 +346,17 @@ mod tests {
             assert!(text.lines().any(|l| l == line), "{line} in\n{text}");
         }
         assert!(text.ends_with("# EOF\n"));
+    }
+
+    #[test]
+    fn uses_only_types_of_the_classic_format() {
+        let text = Metrics::default().render(&RevocationCache::new(Mode::Strict), NOW);
+
+        let declarations = text.lines().filter(|line| line.starts_with("# TYPE"));
+        let types: BTreeSet<_> = declarations
+            .filter_map(|line| line.rsplit(' ').next())
+            .collect();
+        assert_eq!(types, ["counter", "gauge", "histogram"].into());
     }
 
     #[test]

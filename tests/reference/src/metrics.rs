@@ -33,11 +33,7 @@ fn row(family: &str) -> [String; 3] {
     let (first_line, rest) = family.split_once('\n').unwrap();
     let (name, help) = first_line.split_once(' ').unwrap();
     let kind = rest.lines().next().unwrap().rsplit(' ').next().unwrap();
-    let suffix = match kind {
-        "counter" => "_total",
-        "info" => "_info",
-        _ => "",
-    };
+    let suffix = if kind == "counter" { "_total" } else { "" };
     let mut labels = BTreeMap::<_, Vec<_>>::new();
     for label in Regex::new(r#"(\w+)="([^"]*)""#)
         .unwrap()
@@ -52,9 +48,9 @@ fn row(family: &str) -> [String; 3] {
             values.sort_unstable();
             values.dedup();
         }
-        description += &match (kind, label) {
-            ("info", _) => format!("<br>Label: `{label}`."),
-            (_, "le") => format!("<br>Buckets: {}.", code_list(values)),
+        description += &match label {
+            "version" => format!("<br>Label: `{label}`."),
+            "le" => format!("<br>Buckets: {}.", code_list(values)),
             _ => format!("<br>Values of `{label}`: {}.", code_list(values)),
         };
     }
