@@ -135,3 +135,23 @@ fn reports_a_serving_certificate_from_another_ca() {
     );
     assert_line(&output, "FAILED   issuer", &["UnknownIssuer"]);
 }
+
+#[test]
+fn warns_on_the_first_day_about_a_short_lived_ca() {
+    let world = World::behind_gateway(&DIRS, "short-lived-ca");
+    let dir = world.issuer.dir();
+
+    let now = date_time_ymd(1970, 1, 1) + Duration::from_secs(unix_time().cast_unsigned());
+    let mut parameters = CertificateParams::default();
+    parameters.not_before = now;
+    parameters.not_after = now + Duration::from_hours(90 * 24);
+    let key = KeyPair::generate().expect("a key");
+    let ca = parameters.self_signed(&key).expect("a certificate");
+    write_atomically(&dir.join("short.crt"), &ca.pem());
+
+    let (_, output) = check(dir, |config| {
+        config["listen"]["tls"]["authority"] = "short.crt".into();
+    });
+
+    assert_line(&output, "WARNING  serving CA", &["only 90 day"]);
+}
