@@ -15,7 +15,8 @@ fn explains_invalid_provider_values() {
         (
             "clientId: \"gatepass\"",
             "clientId: other",
-            r#"authentication.jwt[0].clients[0].clientId: "other" is not one of the audiences: gatepass. Add it to `issuer.audiences`"#,
+            "authentication.jwt[0].clients[0].clientId: \"other\" is not one of the audiences: \
+             gatepass. Add it to `issuer.audiences`",
         ),
         (
             "binding: required",
@@ -32,7 +33,8 @@ fn explains_invalid_provider_values() {
         (
             "claim: \"groups\"",
             "claim: \"\"",
-            r#"authentication.jwt[0].claimMappings.groups.claim: invalid value: string "", expected the name of a top-level claim"#,
+            "authentication.jwt[0].claimMappings.groups.claim: invalid value: string \"\", \
+             expected the name of a top-level claim",
         ),
     ] {
         assert_eq!(fixture.problem(old, new), expected);

@@ -24,7 +24,8 @@ fn explains_invalid_top_level_and_listener_values() {
         (
             "127.0.0.1:8443",
             "localhost:8443",
-            r#"listen.address: invalid value: string "localhost:8443", expected an IP address and port such as 127.0.0.1:8443 or [::]:8443"#,
+            "listen.address: invalid value: string \"localhost:8443\", expected an IP address and \
+             port such as 127.0.0.1:8443 or [::]:8443",
         ),
         (
             "minVersion: \"1.3\"",
@@ -43,7 +44,8 @@ fn explains_invalid_lifetimes() {
         (
             "ttl: 10m",
             "ttl: 2h",
-            r#"certificate.ttl: invalid value: string "2h", expected a duration such as 90s, 10m or 1h30m, from 1m to 1h"#,
+            "certificate.ttl: invalid value: string \"2h\", expected a duration such as 90s, 10m \
+             or 1h30m, from 1m to 1h",
         ),
         (
             "ttl: 10m",
@@ -54,7 +56,8 @@ fn explains_invalid_lifetimes() {
         (
             "ttl: 10m",
             "ttl: 59s",
-            r#"certificate.ttl: invalid value: string "59s", expected a duration such as 90s, 10m or 1h30m, from 1m to 1h"#,
+            "certificate.ttl: invalid value: string \"59s\", expected a duration such as 90s, 10m \
+             or 1h30m, from 1m to 1h",
         ),
         (
             "capAtTokenExpiry: true",
@@ -64,12 +67,14 @@ fn explains_invalid_lifetimes() {
         (
             "maxAge: 12h",
             "maxAge: 0s",
-            r#"session.maxAge: invalid value: string "0s", expected a duration such as 90s, 10m or 1h30m, from 5m to 720h"#,
+            "session.maxAge: invalid value: string \"0s\", expected a duration such as 90s, 10m or \
+             1h30m, from 5m to 720h",
         ),
         (
             "maxTokenAge: 10m",
             "maxTokenAge: 25h",
-            r#"authentication.jwt[0].maxTokenAge: invalid value: string "25h", expected a duration such as 90s, 10m or 1h30m, from 1m to 24h"#,
+            "authentication.jwt[0].maxTokenAge: invalid value: string \"25h\", expected a duration \
+             such as 90s, 10m or 1h30m, from 1m to 24h",
         ),
     ] {
         assert_eq!(fixture.problem(old, new), expected);
@@ -205,7 +210,8 @@ fn redacts_values_in_errors() {
         (
             idp,
             format!("{idp}\n      certificateAuthority: {key}"),
-            r#"authentication.jwt[0].issuer.certificateAuthority: invalid value: string "-----BEGIN…, expected inline PEM certificates"#,
+            "authentication.jwt[0].issuer.certificateAuthority: invalid value: string \
+             \"-----BEGIN…, expected inline PEM certificates",
         ),
         (
             "{certificate: ca.crt, key: ca.key}",

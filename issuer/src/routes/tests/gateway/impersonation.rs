@@ -118,7 +118,9 @@ async fn enforces_constrained_impersonation_verbs() {
 #[tokio::test]
 async fn reviews_service_account_without_impersonating() {
     let as_service_account = ("impersonate-user", "system:serviceaccount:build:runner");
-    let access_review = json!({"spec": {"resourceAttributes": {"verb": "list", "resource": "secrets"}, "user": "eve"}});
+    let access_review = json!({
+        "spec": {"resourceAttributes": {"verb": "list", "resource": "secrets"}, "user": "eve"},
+    });
     let is_allowed = |resource: &Value| {
         resource["verb"] == "impersonate"
             && resource["resource"] == "serviceaccounts"
@@ -147,8 +149,12 @@ async fn reviews_service_account_without_impersonating() {
     );
     assert_eq!(review_result["status"]["allowed"], true);
     let expected_spec = json!({
-        "user": "system:serviceaccount:build:runner", "uid": "", "resourceAttributes": {"verb": "list", "resource": "secrets"},
-        "nonResourceAttributes": null, "groups": ["system:serviceaccounts", "system:serviceaccounts:build", "system:authenticated"],
+        "user": "system:serviceaccount:build:runner", "uid": "",
+        "resourceAttributes": {"verb": "list", "resource": "secrets"},
+        "nonResourceAttributes": null,
+        "groups": [
+            "system:serviceaccounts", "system:serviceaccounts:build", "system:authenticated",
+        ],
     });
     assert_eq!(review_result["spec"], expected_spec);
     // kubectl runs API discovery before the review, so the gateway forwards discovery requests as
