@@ -186,7 +186,7 @@ impl GatewayFixture {
             request = request.header("authorization", format!("Bearer {}", self.gateway_token));
         }
         for (name, value) in headers {
-            request = request.header(*name, *value);
+            request = request.header(*name, value.as_bytes());
         }
         self.send_on(request, connection_with_key(client_key_id), body)
             .await

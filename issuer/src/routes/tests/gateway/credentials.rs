@@ -79,7 +79,7 @@ impl GatewayFixture {
         token: Option<&str>,
     ) -> Response {
         if let Some(token) = token {
-            request = request.header("authorization", format!("Bearer {token}"));
+            request = request.header("authorization", format!("Bearer {token}").into_bytes());
         }
         self.send_on(request, connection.clone(), Body::empty())
             .await
