@@ -15,7 +15,12 @@ fn day(number: i64) -> Timestamp {
 
 /// A CA with a new key, which is valid from ten days ago until `last_day`.
 fn ca(name: &str, parent: Option<&Ca>, last_day: i64) -> Ca {
-    ca_with_key(KeyPair::generate().unwrap(), name, parent, last_day)
+    ca_with_key(
+        KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+        name,
+        parent,
+        last_day,
+    )
 }
 
 fn ca_with_key(key: KeyPair, name: &str, parent: Option<&Ca>, last_day: i64) -> Ca {
@@ -154,7 +159,10 @@ fn ignores_an_expired_predecessor_with_any_key() {
     let root = ca("root", None, 90);
     let signer = ca("issuing", Some(&root), 90);
 
-    for key in [key_of(&signer), KeyPair::generate().unwrap()] {
+    for key in [
+        key_of(&signer),
+        KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+    ] {
         let predecessor = ca_with_key(key, "issuing", Some(&root), 5);
         for authority in [&[&root][..], &[]] {
             let supplied = Supplied::new(&signer, &[&predecessor, &signer], authority);

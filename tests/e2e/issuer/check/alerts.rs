@@ -145,7 +145,7 @@ fn warns_on_the_first_day_about_a_short_lived_ca() {
     let mut parameters = CertificateParams::default();
     parameters.not_before = now;
     parameters.not_after = now + Duration::from_hours(90 * 24);
-    let key = KeyPair::generate().expect("a key");
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
     let ca = parameters.self_signed(&key).expect("a certificate");
     write_atomically(&dir.join("short.crt"), &ca.pem());
 
