@@ -1,5 +1,5 @@
 # A tag such as v0.3.0 publishes the binaries, the issuer's image and the chart. Each binary is built on its target operating system.
-# Nothing is published unless the Linux packages pass `make test-release`.
+# Nothing is published unless the Linux packages pass `make test-release`, and the other plugins start.
 name: release
 on:
   push: {tags: ['v*']}
@@ -41,6 +41,15 @@ jobs:
         mkdir target/dist
         mv target/${{ matrix.target }}/plugin/kubectl-gatepass${{ matrix.suffix }} target/dist/
         python deploy/release/notices ${{ matrix.target }} target/dist
+    - name: Start the plugin
+      if: matrix.target
+      env: {PLATFORM: '${{ matrix.platform }}', PLUGIN: 'target/dist/kubectl-gatepass${{ matrix.suffix }}'}
+      run: |
+        if [ "$PLATFORM" = darwin-amd64 ] && ! arch -x86_64 /usr/bin/true; then
+          echo "::warning::The plugin for $PLATFORM was not started, because this runner lacks Rosetta."
+          exit
+        fi
+        "$PLUGIN" version | grep -F "${GITHUB_REF_NAME#v}"
     - name: Generate SBOMs
       if: matrix.platform == 'linux-amd64'
       run: |

@@ -58,7 +58,7 @@ jobs:
   first-run: # without root, a cache or any preparation
     strategy:
       fail-fast: false
-      matrix: {system: [ubuntu-24.04, macos-latest]}
+      matrix: {system: [ubuntu-24.04, ubuntu-24.04-arm, macos-latest]}
     timeout-minutes: 40
     runs-on: ${{ matrix.system }}
     steps:
