@@ -2,15 +2,18 @@
 
 use std::time::{Duration, Instant};
 
-/// Measures all subjects repeatedly for at least `duration`. Returns the rounds, each with one
-/// result per subject.
+/// On a shared machine, the median of fewer rounds can be wrong by half.
+const MIN_ROUNDS: usize = 24;
+
+/// Measures all subjects repeatedly, for at least `duration` and [`MIN_ROUNDS`]. Returns the
+/// rounds, each with one result per subject.
 pub fn alternate<S, T>(
     duration: Duration,
     subjects: &[S],
     measure: impl Fn(&S) -> T,
 ) -> Vec<Vec<T>> {
     let (start, mut rounds) = (Instant::now(), Vec::new());
-    while start.elapsed() < duration {
+    while start.elapsed() < duration || rounds.len() < MIN_ROUNDS {
         // Use both orders: a run can be affected by the previous one, for example by garbage left
         // in the API server.
         rounds.push(subjects.iter().map(&measure).collect());
