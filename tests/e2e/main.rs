@@ -19,6 +19,7 @@
 //! - `deploy`: the Helm chart, direct mode, release packages and the demo programs
 //! - `life_cycle`: the manual's procedures, from installation to a restore
 //! - `pods`: features that need running pods, such as exec, logs and pod certificates
+//! - `panics`: the harness's own check that no program panics
 
 mod assertions;
 mod break_glass;
@@ -30,6 +31,7 @@ mod idp;
 mod issuer;
 mod life_cycle;
 mod login;
+mod panics;
 mod pods;
 mod revocation;
 mod scopes;

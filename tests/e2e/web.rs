@@ -13,6 +13,7 @@ use harness::client::chromium::Tab;
 use harness::net::addresses::node_address;
 use harness::net::ingress::{IngressConfig, Mode, Product};
 use harness::net::pki::TestCa;
+use harness::system::panics::CheckedOutput as _;
 use harness::system::paths::binary;
 use harness::system::process::until;
 use harness::system::timing::assert_no_long_delay;
@@ -474,7 +475,7 @@ fn explains_login_failures() {
         check
             .args(["check", "--online", "--config"])
             .arg(fixture.issuer.dir().join("issuer.yaml"));
-        harness::system::process::combined_output(&check.output().expect("the program runs"))
+        harness::system::process::combined_output(&check.checked_output())
     };
     assert!(check().contains("ok       browser login with client ID gatepass-web"));
     fixture

@@ -4,6 +4,7 @@ use std::process::Command;
 
 use crate::client::machine::Machine;
 use crate::issuer::Issuer;
+use crate::system::panics::CheckedOutput as _;
 use crate::system::paths::binary;
 use crate::system::process::write_atomically;
 
@@ -13,7 +14,7 @@ pub fn fleet_entry(issuer: &Issuer, flags: &[&str]) -> String {
     command
         .args(["fleet-entry", "--config"])
         .arg(issuer.dir().join("issuer.yaml"));
-    let output = command.args(flags).output().expect("gatepass-issuer runs");
+    let output = command.args(flags).checked_output();
     assert!(
         output.status.success(),
         "{}",

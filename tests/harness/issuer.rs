@@ -21,6 +21,7 @@ use crate::net::ingress::{Ingress, IngressConfig, Mode};
 use crate::net::load_balancer::LoadBalancer;
 use crate::net::pki::TestCa;
 use crate::system::clock::Clock;
+use crate::system::panics::CheckedOutput as _;
 use crate::system::paths::binary;
 use crate::system::process::{
     ManagedProcess, StopSignal, open_for_append, until, write_atomically,
@@ -134,7 +135,7 @@ impl IssuerSetup {
         for (option, value) in options {
             command.args([option, &value]);
         }
-        let output = command.output().expect("gatepass-issuer runs");
+        let output = command.checked_output();
         let error = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "{command:?}: {error}");
         let setup = Self {
@@ -524,7 +525,7 @@ impl Issuer {
         check
             .args(["check", "--config"])
             .arg(self.setup.config_file());
-        let out = check.output().expect("gatepass-issuer runs");
+        let out = check.checked_output();
         setup_command(&String::from_utf8_lossy(&out.stdout)).to_owned()
     }
 

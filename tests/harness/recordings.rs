@@ -9,6 +9,7 @@ use age::secrecy::ExposeSecret as _;
 use serde_json::{Value, json};
 
 use crate::net::http::{Http, free_port};
+use crate::system::panics::CheckedOutput as _;
 use crate::system::paths::{binary, recording_program};
 use crate::system::process::{ManagedProcess, StopSignal, combined_output, until, write_secret};
 
@@ -58,7 +59,7 @@ impl Auditor {
         command
             .args(["--storage", &self.storage, "--identity"])
             .arg(&self.key_file);
-        command.output().expect("gatepass-issuer runs")
+        command.checked_output()
     }
 
     /// Returns standard output, and fails unless the command succeeds.

@@ -8,6 +8,7 @@ pub mod memory;
 pub mod netns;
 pub mod optional;
 pub(crate) mod output_buffer;
+pub mod panics;
 pub mod paths;
 pub mod process;
 pub(crate) mod pty;

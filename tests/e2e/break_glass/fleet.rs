@@ -15,6 +15,7 @@ use harness::idp::Idp;
 use harness::issuer::{Issuer, IssuerSetup};
 use harness::kubernetes::cluster::{Cluster, cluster_entry, write_kubeconfig};
 use harness::net::pki::{Identity, TestCa};
+use harness::system::panics::CheckedOutput as _;
 use harness::system::paths::{root, unix_time};
 use harness::system::process::until;
 use harness::system::test_dirs::TestDirs;
@@ -118,8 +119,7 @@ fn sessions_without_evidence(issuer: &Issuer) -> String {
     let output = shell
         .args(["-c", query.expect("a query")])
         .current_dir(issuer.dir())
-        .output()
-        .expect("sh runs");
+        .checked_output();
     assert!(
         output.status.success(),
         "{}",

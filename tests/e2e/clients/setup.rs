@@ -296,7 +296,8 @@ fn setup_removes_its_lock_after_a_signal() {
     let mut setup = alice.command("kubectl-gatepass");
     setup
         .args(setup_arguments(&world))
-        .env("KUBECONFIG", &kubeconfig);
+        .env("KUBECONFIG", &kubeconfig)
+        .stderr(alice.background_log());
     let mut setup = setup.spawn().expect("the plugin starts");
 
     // A pipe in place of the file stops `setup` at the comparison, where it holds the lock.

@@ -8,6 +8,7 @@ use harness::client::machine::{Machine, kubeconfig};
 use harness::idp::Idp;
 use harness::issuer::IssuerSetup;
 use harness::kubernetes::cluster::Cluster;
+use harness::system::panics::CheckedOutput as _;
 use harness::system::paths::{binary, node_program, root};
 use harness::system::process::{combined_output, until, write_secret};
 use harness::system::test_dirs::TestDirs;
@@ -132,7 +133,7 @@ fn wait_for_check_line(setup: &IssuerSetup, fragments: &[&str]) {
         check
             .args(["check", "--online", "--config"])
             .arg(setup.config_file());
-        let report = combined_output(&check.output().expect("gatepass-issuer runs"));
+        let report = combined_output(&check.checked_output());
         let mut lines = report.lines();
         lines.any(|line| fragments.iter().all(|fragment| line.contains(fragment)))
     });
@@ -186,8 +187,10 @@ fn check_suggests_override_if_feature_gate_is_off() {
     let mut init = Command::new(binary("gatepass-issuer"));
     init.args(["init", "--gateway", init_flag, "--kubeconfig"])
         .arg(admin_kubeconfig);
-    let output = init.arg("--dir").arg(fixture.dir.join("again")).output();
-    let output = output.expect("gatepass-issuer runs");
+    let output = init
+        .arg("--dir")
+        .arg(fixture.dir.join("again"))
+        .checked_output();
     assert!(output.status.success(), "{}", combined_output(&output));
     for setup in [chart_setup, init_setup] {
         wait_for_check_line(

@@ -4,6 +4,7 @@
 use std::fs;
 use std::process::Command;
 
+use harness::system::panics::CheckedOutput as _;
 use harness::system::paths::{binary, code_blocks, node_program, root};
 use harness::system::process::combined_output;
 use harness::system::test_dirs::TestDirs;
@@ -75,12 +76,7 @@ fn extra_providers_follow_the_first() {
     }
     let mut whois = Command::new(binary("gatepass-issuer"));
     whois.args(["whois", "--config=issuer.yaml", "claims.json"]);
-    let report = combined_output(
-        &whois
-            .current_dir(dir)
-            .output()
-            .expect("gatepass-issuer runs"),
-    );
+    let report = combined_output(&whois.current_dir(dir).checked_output());
     assert!(report.contains("github:example/shop"), "{report}");
 }
 

@@ -3,13 +3,14 @@
 use std::process::Command;
 
 use harness::client::machine::Store;
+use harness::system::panics::CheckedOutput as _;
 use harness::system::paths::unix_time;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 /// Runs a program, asserts that its output contains `fragments` in order, and returns the output.
 fn assert_output(program: &str, fragments: &[&str]) -> String {
-    let output = Command::new(program).output().expect("the program runs");
+    let output = Command::new(program).checked_output();
     let stdout = String::from_utf8_lossy(&output.stdout);
     assert!(
         output.status.success(),

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use harness::system::panics::CheckedOutput as _;
 use harness::system::paths::{binary, code_blocks};
 use harness::system::process::combined_output;
 use harness::system::test_dirs::TestDirs;
@@ -62,10 +63,7 @@ fn whois(dir: &Path, values: &Value, more_claims: &Value) -> Result<String, Stri
     }
     let mut command = Command::new(binary("gatepass-issuer"));
     command.args(["whois", "--config=issuer.yaml", "claims.json"]);
-    let output = command
-        .current_dir(dir)
-        .output()
-        .expect("gatepass-issuer runs");
+    let output = command.current_dir(dir).checked_output();
     let text = combined_output(&output)
         .split_whitespace()
         .collect::<Vec<_>>()

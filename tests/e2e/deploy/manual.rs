@@ -7,6 +7,7 @@ use std::process::Command;
 
 use harness::kubernetes::cluster::Cluster;
 use harness::net::http::free_port;
+use harness::system::panics::CheckedOutput as _;
 use harness::system::paths::{code_blocks, control_plane, helm_versions, registry, root};
 use harness::system::process::combined_output;
 use harness::system::test_dirs::TestDirs;
@@ -57,7 +58,7 @@ pub(super) fn shell(cluster: &Cluster, helm: &Path, dir: &Path, commands: &str) 
         .env("KUBECTL", control_plane("kubectl"));
     bash.env("KUBECONFIG", cluster.admin_kubeconfig())
         .env("ROOT", root());
-    let output = bash.output().expect("bash runs");
+    let output = bash.checked_output();
     assert!(
         output.status.success(),
         "{}: {commands}: {}",

@@ -3,6 +3,7 @@
 use std::fs;
 use std::process::Command;
 
+use harness::system::panics::CheckedOutput as _;
 use harness::system::paths::{binary, control_plane, krew, root};
 use harness::system::process::{ManagedProcess, StopSignal, combined_output, until};
 use harness::system::test_dirs::TestDirs;
@@ -129,7 +130,7 @@ fn release_packages_install() {
         .env("VERSION", env!("CARGO_PKG_VERSION"));
     bash.env("PLUGIN", binary("kubectl-gatepass"))
         .env("KREW", krew());
-    let output = bash.output().expect("bash runs");
+    let output = bash.checked_output();
     assert!(output.status.success(), "{}", combined_output(&output));
 }
 
@@ -146,7 +147,7 @@ fn notices_cover_crates_and_c_libraries() {
     for _ in 0..2 {
         let mut script = Command::new(root().join("deploy/release/notices"));
         script.arg("x86_64-unknown-linux-gnu").arg(&dir);
-        let output = script.output().expect("the script runs");
+        let output = script.checked_output();
         assert!(output.status.success(), "{}", combined_output(&output));
     }
 

@@ -2,6 +2,7 @@
 
 use std::process::Command;
 
+use harness::system::panics::CheckedOutput as _;
 use harness::system::paths::code_blocks;
 use harness::system::process::combined_output;
 use serde_json::{Value, json};
@@ -79,8 +80,7 @@ fn accepts_only_recipients_that_the_issuer_supports() {
         let output = Command::new("sh")
             .args(["-ec", &script])
             .current_dir(&dir)
-            .output();
-        let output = output.expect("sh runs");
+            .checked_output();
         assert!(output.status.success(), "{}", combined_output(&output));
         String::from_utf8(output.stdout).expect("text")
     };

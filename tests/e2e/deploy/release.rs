@@ -6,6 +6,7 @@ use std::process::Command;
 
 use harness::client::client_go::GoClient;
 use harness::kubernetes::node::ISSUER_IMAGE;
+use harness::system::panics::CheckedOutput as _;
 use harness::system::paths::{binary, node_program, registry, released, root};
 use harness::system::process::{ManagedProcess, StopSignal, combined_output, until};
 use harness::system::releases;
@@ -27,7 +28,7 @@ pub(super) fn extract_chart(commit: &str, dir: &Path) -> PathBuf {
     extract
         .args(["-o", "pipefail", "-c", script, commit])
         .arg(dir);
-    let output = extract.current_dir(root()).output().expect("bash runs");
+    let output = extract.current_dir(root()).checked_output();
     assert!(output.status.success(), "{}", combined_output(&output));
     dir.join("deploy/chart")
 }
@@ -169,8 +170,7 @@ fn published_chart_installs_its_image() {
             .env("CA_BUNDLE", &release.idp.ca_file);
         let output = bash
             .env("REPOSITORY", "https://example.com/gatepass")
-            .output()
-            .expect("bash runs");
+            .checked_output();
         assert!(output.status.success(), "{}", combined_output(&output));
         combined_output(&output)
     };

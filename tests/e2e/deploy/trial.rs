@@ -7,6 +7,7 @@ use std::process::Command;
 
 use harness::idp::Keycloak;
 use harness::kubernetes::cluster::Cluster;
+use harness::system::panics::CheckedOutput as _;
 use harness::system::paths::{asset, binary, control_plane, node_program, program, root};
 use harness::system::process::{ManagedProcess, StopSignal, combined_output, until};
 use harness::system::terminal::Terminal;
@@ -78,7 +79,7 @@ impl User {
 
     #[track_caller]
     fn expect(&self, succeeds: bool, commands: &str) -> String {
-        let output = self.shell(commands).output().expect("bash runs");
+        let output = self.shell(commands).checked_output();
         let text = combined_output(&output);
         assert_eq!(output.status.success(), succeeds, "{commands}\n{text}");
         text

@@ -13,6 +13,7 @@ use harness::net::http::free_port;
 use harness::net::ingress::{IngressConfig, Mode, Product};
 use harness::net::pki::TestCa;
 use harness::net::proxy::Proxy;
+use harness::system::panics::CheckedOutput as _;
 use harness::system::paths::{binary, program};
 use harness::system::process::{
     ManagedProcess, StopSignal, combined_output, until, write_atomically,
@@ -43,7 +44,7 @@ fn check_online(world: &World) -> String {
     check
         .args(["check", "--online", "--config"])
         .arg(world.issuer.dir().join("issuer.yaml"));
-    combined_output(&check.output().expect("gatepass-issuer runs"))
+    combined_output(&check.checked_output())
 }
 
 /// Gives a user this many groups with names as long as Entra ID's group IDs, and returns their

@@ -10,6 +10,7 @@ use harness::client::machine::groups;
 use harness::idp::Provider;
 use harness::idp::ci_platform::CiPlatform;
 use harness::issuer::exchange::ManualLogin;
+use harness::system::panics::CheckedOutput as _;
 use harness::system::paths::{asset, binary, program};
 use harness::system::process::until;
 use harness::system::test_dirs::TestDirs;
@@ -273,8 +274,7 @@ type MappedUser = Option<(String, BTreeSet<String>)>;
 fn whois(config: &str, claims: &str) -> (MappedUser, String) {
     let output = Command::new(binary("gatepass-issuer"))
         .args(["whois", "--config", config, claims])
-        .output();
-    let output = output.expect("gatepass-issuer runs");
+        .checked_output();
     let stdout = String::from_utf8(output.stdout).expect("a string");
     let field = |name: &str| {
         let line = stdout.lines().find_map(|line| line.strip_prefix(name))?;
@@ -548,7 +548,7 @@ fn gateway_forwards_extra_attributes() {
         check
             .args(["check", "--online", "--config"])
             .arg(world.issuer.dir().join("issuer.yaml"));
-        String::from_utf8(check.output().expect("the program runs").stdout).expect("UTF-8")
+        String::from_utf8(check.checked_output().stdout).expect("UTF-8")
     };
 
     // The issuer may not impersonate the attribute yet.

@@ -10,6 +10,7 @@ use std::process::Command;
 
 use fakes::quorum::Quorum;
 use harness::issuer::{IssuerSetup, client_config};
+use harness::system::panics::CheckedOutput as _;
 use harness::system::paths::binary;
 use harness::system::process::{until, write_atomically};
 use harness::system::test_dirs::TestDirs;
@@ -30,8 +31,7 @@ fn check(dir: &Path, change: impl FnOnce(&mut Value)) -> (bool, String) {
     let output = command
         .args(["check", "--online", "--config"])
         .arg(file)
-        .output();
-    let output = output.expect("gatepass-issuer runs");
+        .checked_output();
     (
         output.status.success(),
         String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned(),

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::{Command, Output};
 
 use harness::kubernetes::cluster::Cluster;
+use harness::system::panics::CheckedOutput as _;
 use harness::system::paths::binary;
 use harness::system::process::{combined_output, until};
 use harness::system::test_dirs::TestDirs;
@@ -19,8 +20,7 @@ fn init(kubeconfig: &Path, dir: &Path, idp: &str) -> Output {
         .args(["--client-id=gatepass", "--username-claim=email"])
         .arg(format!("--kubeconfig={}", kubeconfig.display()))
         .arg(format!("--dir={}", dir.display()))
-        .output()
-        .expect("gatepass-issuer runs")
+        .checked_output()
 }
 
 /// The cluster-scoped objects that have Gatepass in their name.

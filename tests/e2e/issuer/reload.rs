@@ -16,6 +16,7 @@ use harness::issuer::exchange::{ManualLogin, post};
 use harness::issuer::{Issuer, IssuerSetup};
 use harness::net::http::Http;
 use harness::net::pki::TestCa;
+use harness::system::panics::CheckedOutput as _;
 use harness::system::paths::program;
 use harness::system::process::until;
 use harness::system::test_dirs::TestDirs;
@@ -94,8 +95,7 @@ fn served_certificate(issuer: &Issuer) -> String {
     let script = "openssl s_client -connect \"$0\" </dev/null 2>/dev/null | openssl x509";
     let out = Command::new("sh")
         .args(["-c", script, &format!("127.0.0.1:{}", issuer.direct_port())])
-        .output()
-        .expect("sh runs");
+        .checked_output();
     String::from_utf8(out.stdout).expect("PEM")
 }
 

@@ -12,6 +12,7 @@ use harness::issuer::{Issuer, IssuerSetup};
 use harness::net::http::runtime;
 use harness::signers::pkcs11::Pkcs11Token;
 use harness::signers::{Aws, Fault, KeyService, Vault};
+use harness::system::panics::CheckedOutput as _;
 use harness::system::paths::binary;
 use harness::system::process::{combined_output, until, write_atomically, write_secret};
 use harness::system::test_dirs::TestDirs;
@@ -42,9 +43,7 @@ fn world_with_signer(name: &'static str, service: &dyn KeyService) -> World {
         // Retry if the command times out, because moto, the AWS mock, is slow while it loads its
         // code during the first requests.
         let ca_pem = until("`ca` prints a certificate", || {
-            let out = issuer_command(&["ca"], &setup.dir)
-                .output()
-                .expect("the program runs");
+            let out = issuer_command(&["ca"], &setup.dir).checked_output();
             assert!(
                 out.status.success() || combined_output(&out).contains("timed out after"),
                 "{}",
@@ -67,9 +66,7 @@ fn assert_recovers_from_faults(world: &World, service: &dyn KeyService, service_
     let mut watch = alice.start_kubectl(&["get", "pods", "--watch"]);
     let check = || {
         combined_output(
-            &issuer_command(&["check", "--online"], world.issuer.dir())
-                .output()
-                .expect("the program runs"),
+            &issuer_command(&["check", "--online"], world.issuer.dir()).checked_output(),
         )
     };
     let failure = format!("{service_name} failed to sign");
@@ -159,9 +156,7 @@ fn openbao_signer_recovers_but_rejects_other_key() {
             .log()
             .contains("signing key does not match the CA certificate")
     );
-    let serve_output = issuer_command(&["serve"], world.issuer.dir())
-        .output()
-        .expect("the program runs");
+    let serve_output = issuer_command(&["serve"], world.issuer.dir()).checked_output();
     assert!(
         combined_output(&serve_output).contains("no longer matches its CA certificate"),
         "{serve_output:?}"
@@ -186,8 +181,8 @@ fn aws_kms_signer_works_with_each_credential_source() {
     let assert_check_prints = |variables: &[(&str, &str)], expected: &str| {
         let out = issuer_command(&["check", "--online"], world.issuer.dir())
             .envs(variables.to_vec())
-            .output();
-        let output = combined_output(&out.expect("the program runs"));
+            .checked_output();
+        let output = combined_output(&out);
         assert!(output.contains(expected), "{output}");
     };
     let credentials = &aws.account["credentials"];

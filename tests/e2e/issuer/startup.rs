@@ -12,6 +12,7 @@ use harness::issuer::exchange::{IssuerResponse, ManualLogin};
 use harness::issuer::{Issuer, PROXY};
 use harness::kubernetes::cluster::Cluster;
 use harness::net::pki::{Identity, openssl};
+use harness::system::panics::CheckedOutput as _;
 use harness::system::paths::binary;
 use harness::system::process::until;
 use harness::system::test_dirs::TestDirs;
@@ -116,8 +117,7 @@ fn init_creates_least_privilege_account_and_copies_no_client_ca() {
         if name == "gateway" {
             command.arg("--gateway");
         }
-        let out = command.arg("--kubeconfig").arg(kubeconfig).output();
-        out.expect("gatepass-issuer runs")
+        command.arg("--kubeconfig").arg(kubeconfig).checked_output()
     };
 
     let nobody = cluster.kubeconfig_for(&cluster.issue_certificate("nobody", &["none"]));

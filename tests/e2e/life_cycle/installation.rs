@@ -238,3 +238,9 @@ pub(super) fn in_terminal(machine: &Machine, commands: &str) -> String {
     let terminal = Terminal::start(machine.command("bash").args(["-ec", commands]));
     terminal.answer_prompts(&[YES]).expect_ok().output
 }
+
+impl Drop for Installation {
+    fn drop(&mut self) {
+        self.node.assert_no_panic_in("gatepass");
+    }
+}

@@ -302,7 +302,9 @@ fn ctrl_c_at_trust_prompt_pins_nothing() {
 /// Starts the plugin as kubectl does, so that the test can kill it.
 fn start_plugin(machine: &Machine, world: &World) -> Child {
     let mut command: Command = machine.get_credential_command(&world.issuer);
-    let command = command.stdout(Stdio::null()).stderr(Stdio::null());
+    let command = command
+        .stdout(Stdio::null())
+        .stderr(machine.background_log());
     command.spawn().expect("the plugin starts")
 }
 

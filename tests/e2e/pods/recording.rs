@@ -10,6 +10,7 @@ use harness::idp::Idp;
 use harness::issuer::{Issuer, IssuerSetup, Replica};
 use harness::kubernetes::node::Node;
 use harness::recordings::{Auditor, Bucket, S3_CREDENTIALS};
+use harness::system::panics::CheckedOutput as _;
 use harness::system::paths::{asset, nanoidp_python, recording_program};
 use harness::system::process::{combined_output, until};
 use harness::system::terminal::Terminal;
@@ -166,7 +167,7 @@ fn run_with_stdin(command: &mut Command, input: &[u8]) -> Output {
 
 #[track_caller]
 fn assert_fails(command: &mut Command, reason: &str) {
-    let out = command.output().expect("kubectl runs");
+    let out = command.checked_output();
     assert!(
         !out.status.success() && combined_output(&out).contains(reason),
         "{}",
@@ -318,11 +319,7 @@ fn shells_are_recorded_or_refused_with_the_reason() {
     // kubectl falls back to SPDY when the WebSocket handshake is refused. The user must see the
     // original error, not one about SPDY.
     until("the container is not running", || {
-        let out = combined_output(
-            &kubectl(&ruth, "exec recorded-exited -- true")
-                .output()
-                .expect("kubectl runs"),
-        );
+        let out = combined_output(&kubectl(&ruth, "exec recorded-exited -- true").checked_output());
         assert!(!out.contains("SPDY"), "{out}");
         out.contains("container not found")
     });
@@ -346,7 +343,7 @@ fn shells_are_recorded_or_refused_with_the_reason() {
         .edit(|config| config["recording"]["only"] = json!({"namespaces": ["payments"]}));
     fixture.issuer.send_sighup();
     until("the setting applies", || {
-        spdy_exec().output().expect("kubectl runs").status.success()
+        spdy_exec().checked_output().status.success()
     });
     assert_fails(
         kubectl(&ruth, "exec recorded -- sh -c").arg("exit 5"),

@@ -9,6 +9,7 @@ use harness::kubernetes::cluster::twin::Twin;
 use harness::net::link::Link;
 use harness::net::load_balancer::LoadBalancer;
 use harness::operator::Operator;
+use harness::system::panics::CheckedOutput as _;
 use harness::system::paths::binary;
 use harness::system::process::{combined_output, until};
 use harness::system::test_dirs::TestDirs;
@@ -23,7 +24,7 @@ fn check(world: &World) -> (bool, String) {
     command.args(["check", "--online", "--config"]);
     command.arg(world.issuer.dir().join("issuer.yaml"));
 
-    let output = command.output().expect("gatepass-issuer runs");
+    let output = command.checked_output();
     (output.status.success(), combined_output(&output))
 }
 

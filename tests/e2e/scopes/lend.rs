@@ -596,6 +596,7 @@ impl McpServer {
         let mut child = command
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
+            .stderr(machine.background_log())
             .spawn()
             .expect("the program runs");
         let responses = BufReader::new(child.stdout.take().expect("a pipe")).lines();

@@ -12,6 +12,7 @@ use harness::issuer::{Issuer, IssuerSetup};
 use harness::net::http::Http;
 use harness::net::pki::openssl_bytes;
 use harness::net::receiver::{Received, Receiver, Reply, URL_SECRET};
+use harness::system::panics::CheckedOutput as _;
 use harness::system::paths::{binary, unix_time};
 use harness::system::process::{combined_output, until, write_secret};
 use harness::system::terminal::Terminal;
@@ -251,7 +252,7 @@ fn failing_webhook_does_not_affect_access() {
     check
         .args(["check", "--config"])
         .arg(world.issuer.dir().join("issuer.yaml"));
-    let check_output = combined_output(&check.output().expect("gatepass-issuer runs"));
+    let check_output = combined_output(&check.checked_output());
     assert!(
         check_output.contains("FAILED   notifications.urlFile"),
         "{check_output}"

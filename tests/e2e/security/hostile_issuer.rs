@@ -311,7 +311,7 @@ fn hanging_issuer_does_not_block_other_clusters() {
     let mut blocked_plugin = fixture
         .alice
         .get_credential_command(&fixture.hostile)
-        .stderr(std::process::Stdio::null())
+        .stderr(fixture.alice.background_log())
         .stdout(std::process::Stdio::null())
         .spawn()
         .expect("the plugin starts");

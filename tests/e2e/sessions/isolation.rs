@@ -10,6 +10,7 @@ use harness::issuer::exchange::refresh;
 use harness::issuer::{Issuer, IssuerSetup};
 use harness::kubernetes::cluster::Cluster;
 use harness::system::kernel_keyring::require_kernel_keyring;
+use harness::system::panics::CheckedOutput as _;
 use harness::system::paths::control_plane;
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;
@@ -365,8 +366,7 @@ fn clusters_share_session_but_not_credentials() {
             .arg(&key)
             .args(["get", "--raw=/version"])
             .env("HOME", &world.dir)
-            .output()
-            .expect("kubectl runs")
+            .checked_output()
     };
     assert!(get_version(&world.cluster).status.success());
     let refused = get_version(&other_cluster);

@@ -188,6 +188,7 @@ fn killed_logout_can_be_repeated() {
     let mut logout = alice
         .command("kubectl-gatepass")
         .arg("logout")
+        .stderr(alice.background_log())
         .spawn()
         .expect("the program runs");
     until("the provider has received the revocation request", || {
@@ -218,7 +219,7 @@ fn revokes_token_rotated_by_concurrent_renewal() {
         .command("kubectl")
         .args(["auth", "whoami"])
         .stdout(Stdio::null())
-        .stderr(Stdio::null())
+        .stderr(alice.background_log())
         .spawn()
         .expect("the program runs");
     until("the renewal has begun", || {

@@ -33,7 +33,7 @@ impl GoClient {
         let mut child = command
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
-            .stderr(Stdio::null())
+            .stderr(machine.background_log())
             .spawn()
             .expect("the program runs");
         let (sender, lines) = channel();

@@ -8,7 +8,7 @@ mod windows;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -25,8 +25,11 @@ use crate::net::http::Http;
 use crate::net::pki::Identity;
 use crate::system::clock::Clock;
 use crate::system::kernel_keyring;
+use crate::system::panics::{self, CheckedOutput as _};
 use crate::system::paths::{binary, control_plane, env_var, program, utilities_path};
-use crate::system::process::write_atomically;
+use crate::system::process::{open_for_append, write_atomically};
+
+const BACKGROUND_LOG: &str = "background.log";
 
 /// One user's machine. Dropping it stops its keyring.
 pub struct Machine {
@@ -413,7 +416,7 @@ impl Machine {
 
     /// Runs a command and records its output in the transcript.
     pub fn run(&self, command: &mut Command) -> CommandOutput {
-        let output = command_output(command);
+        let output = command.checked_output();
         let argv: Vec<_> = command
             .get_args()
             .map(|arg| arg.to_string_lossy())
@@ -428,6 +431,11 @@ impl Machine {
                 stderr: text(&output.stderr),
             },
         )
+    }
+
+    /// Returns a stderr for a command that the test spawns itself, so that a panic is noticed.
+    pub fn background_log(&self) -> fs::File {
+        open_for_append(&self.dir.join(BACKGROUND_LOG))
     }
 
     fn record(&self, line: &str, run: CommandOutput) -> CommandOutput {
@@ -466,6 +474,8 @@ impl Drop for Machine {
             .into_iter()
             .map(|(line, run)| format!("$ {line}\n{}{}", run.stdout, run.stderr));
         let _ = fs::write(self.dir.join("transcript.txt"), entries.collect::<String>());
+
+        panics::assert_none_in_file("a background command", &self.dir.join(BACKGROUND_LOG));
     }
 }
 
@@ -541,10 +551,4 @@ fn exec_info(command: &Command) -> &str {
     let info = variables.find_map(|(name, value)| value.filter(|_| name == EXEC_INFO));
     info.and_then(|info| info.to_str())
         .expect("the command sets KUBERNETES_EXEC_INFO")
-}
-
-fn command_output(command: &mut Command) -> Output {
-    command
-        .output()
-        .unwrap_or_else(|error| panic!("{command:?} failed to start: {error}"))
 }

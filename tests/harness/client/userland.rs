@@ -14,6 +14,7 @@ use tempfile::TempDir;
 use crate::net::addresses::API_SERVER_HOST;
 use crate::net::pki::TestCa;
 use crate::system::netns::is_root;
+use crate::system::panics::CheckedOutput as _;
 use crate::system::paths::{asset, control_plane, release_packages, root, userland};
 use crate::system::process::{ManagedProcess, StopSignal, combined_output, install_script, until};
 
@@ -127,8 +128,7 @@ impl Userland {
             .env("SHARED_DIR", shared_dir())
             .env("USER_HOME", &home)
             .env("USER_ID", USER_ID.to_string())
-            .output()
-            .expect("bash runs");
+            .checked_output();
         assert!(output.status.success(), "{}", combined_output(&output));
         if let Some(nsswitch) = nsswitch {
             fs::write(dir.join("root/etc/nsswitch.conf"), nsswitch)

@@ -18,6 +18,7 @@ use serde_json::{Value, json};
 use crate::net::http::{Http, free_port};
 use crate::net::link::Link;
 use crate::net::pki::{self, Identity, TestCa};
+use crate::system::panics::CheckedOutput as _;
 use crate::system::paths::{binary, control_plane, root};
 use crate::system::process::{ManagedProcess, StopSignal, until, write_atomically};
 
@@ -137,8 +138,7 @@ impl Cluster {
             .arg(&strict_dir)
             .arg("--apiserver-dir")
             .arg(webhook_dir)
-            .output()
-            .expect("gatepass-issuer runs");
+            .checked_output();
         assert!(
             out.status.success(),
             "{}",
@@ -273,8 +273,7 @@ impl Cluster {
                 .arg(&dir)
                 .arg("--kubeconfig")
                 .arg(self.admin_kubeconfig())
-                .output()
-                .expect("gatepass-issuer runs");
+                .checked_output();
             assert!(
                 out.status.success(),
                 "{}",
@@ -374,8 +373,7 @@ impl Cluster {
             .env("KUBECONFIG", kubeconfig)
             .env("HOME", &self.dir)
             .args(args)
-            .output()
-            .expect("kubectl runs")
+            .checked_output()
     }
 
     /// Applies `deploy/break-glass`, which gives break-glass certificates full permissions, and

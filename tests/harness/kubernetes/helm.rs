@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use crate::idp::Idp;
 use crate::kubernetes::node::{ISSUER_IMAGE, Node};
 use crate::net::addresses::node_address;
+use crate::system::panics::CheckedOutput as _;
 use crate::system::paths::{node_program, root};
 use crate::system::process::{combined_output, until};
 
@@ -72,7 +73,7 @@ impl<'a> Release<'a> {
     pub fn try_shell(&self, commands: &str) -> Output {
         let mut shell = Command::new("sh");
         shell.args(["-euc", commands]).current_dir(root());
-        shell.envs(self.environment()).output().expect("sh runs")
+        shell.envs(self.environment()).checked_output()
     }
 
     /// Returns the environment variables that let a shell run Helm and kubectl as the
@@ -120,6 +121,8 @@ impl<'a> Release<'a> {
 
 impl Drop for Release<'_> {
     fn drop(&mut self) {
+        self.node.assert_no_panic_in(self.namespace);
+
         self.try_shell(&match self.namespace {
             // Keep this namespace: the gateway tests use the service account that
             // `gatepass-issuer init` created in it.

@@ -21,6 +21,7 @@ use crate::kubernetes::cluster::Cluster;
 use crate::net::addresses::{node_address, node_network};
 use crate::net::pki::TestCa;
 use crate::system::netns::is_root;
+use crate::system::panics::{self, CheckedOutput as _};
 use crate::system::paths::{asset, binary, headlamp, program, root};
 use crate::system::process::{ManagedProcess, StopSignal, until, write_atomically};
 use crate::system::test_dirs::TestDirs;
@@ -82,6 +83,14 @@ impl Node {
         let mut command = Command::new("nsenter");
         command.args(["--target", &self.pid(), "--all", program]);
         command
+    }
+
+    /// Asserts that no pod in `namespace` has panicked. The kubelet deletes a pod's log with it.
+    pub fn assert_no_panic_in(&self, namespace: &str) {
+        let script = r#"grep -rh -A1 -e "$0" /var/log/pods/"$1"_*"#;
+        self.command_in_node("sh")
+            .args(["-c", script, panics::MARKER, namespace])
+            .checked_output();
     }
 
     /// Builds a command that runs `program` in the node's network, where it can reach pods.

@@ -4,6 +4,8 @@ use std::io::Read;
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 
+use crate::system::panics;
+
 /// The output so far, and a read position.
 #[derive(Debug)]
 pub(crate) struct OutputBuffer {
@@ -60,5 +62,11 @@ impl OutputBuffer {
         let (offset, index) = matches.min()?;
         self.position += offset + patterns[index].len();
         Some((index, unread[..offset].to_owned()))
+    }
+}
+
+impl Drop for OutputBuffer {
+    fn drop(&mut self) {
+        panics::assert_none("the program", &self.contents());
     }
 }

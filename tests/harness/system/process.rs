@@ -3,10 +3,11 @@
 use std::fs::File;
 use std::io::Write as _;
 use std::os::unix::process::CommandExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::time::{Duration, Instant};
 
+use crate::system::panics;
 use crate::system::paths::program;
 
 /// Runs `"$@"` until it exits or stdin closes. The test holds the other end of stdin, which the
@@ -42,6 +43,7 @@ pub enum StopSignal {
 pub struct ManagedProcess {
     name: String,
     child: Child,
+    log: PathBuf,
 }
 
 impl ManagedProcess {
@@ -99,6 +101,7 @@ impl ManagedProcess {
         Self {
             name: name.to_owned(),
             child,
+            log: log.to_owned(),
         }
     }
 
@@ -215,6 +218,8 @@ impl Drop for ManagedProcess {
         while matches!(self.child.try_wait(), Ok(None)) && Instant::now() < deadline {
             poll_delay();
         }
+
+        panics::assert_none_in_file(&self.name, &self.log);
     }
 }
 

@@ -8,6 +8,7 @@ use std::process::Command;
 
 use harness::net::addresses::API_SERVER_HOST;
 use harness::net::lan::Host;
+use harness::system::panics::CheckedOutput as _;
 use harness::system::paths::{control_plane, kubeadm, root};
 use harness::system::process::{
     ManagedProcess, StopSignal, combined_output, install_script, until,
@@ -180,7 +181,7 @@ impl<'a> ControlPlane<'a> {
                 process.exit_status().is_none(),
                 "the API server exited: see kube-apiserver.log"
             );
-            readyz.output().expect("kubectl runs").status.success()
+            readyz.checked_output().status.success()
         });
         self.api_server = Some((process, manifest));
     }
@@ -216,7 +217,7 @@ impl<'a> ControlPlane<'a> {
     }
 
     fn shell(&self, commands: &str) -> String {
-        let output = self.command(commands).output().expect("nsenter runs");
+        let output = self.command(commands).checked_output();
         assert!(
             output.status.success(),
             "{commands}: {}",

@@ -8,9 +8,10 @@ use data_encoding::{BASE64, BASE64URL_NOPAD};
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
 
+use super::Machine;
 use super::desktop::{has_secret_service, require_secret_service};
-use super::{Machine, command_output};
 use crate::system::kernel_keyring::{self, KernelKey};
+use crate::system::panics::CheckedOutput as _;
 
 /// A place for sessions that leaves the entries of the user who runs the tests alone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,10 +45,10 @@ impl Machine {
     pub fn keyring_secrets(&self) -> Vec<String> {
         require_secret_service();
 
-        let output = command_output(
-            self.command("secret-tool")
-                .args(["search", "--all", "--unlock", "service", SERVICE]),
-        );
+        let output = self
+            .command("secret-tool")
+            .args(["search", "--all", "--unlock", "service", SERVICE])
+            .checked_output();
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
         text.lines()
             .filter_map(|line| line.strip_prefix("secret = "))
@@ -77,10 +78,10 @@ impl Machine {
         let lock_args = "--session --print-reply --dest=org.freedesktop.secrets \
             /org/freedesktop/secrets org.freedesktop.Secret.Service.Lock \
             array:objpath:/org/freedesktop/secrets/collection/login";
-        let output = command_output(
-            self.command("dbus-send")
-                .args(lock_args.split_ascii_whitespace()),
-        );
+        let output = self
+            .command("dbus-send")
+            .args(lock_args.split_ascii_whitespace())
+            .checked_output();
         assert!(output.status.success(), "{output:?}");
     }
 

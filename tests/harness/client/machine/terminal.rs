@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 
 use super::{CommandOutput, Machine};
 use crate::system::process::open_for_append;
-use crate::system::pty;
+use crate::system::{panics, pty};
 
 impl Machine {
     /// Starts kubectl in its own terminal, because kubectl runs a credential plugin interactively
@@ -106,6 +106,9 @@ impl Drop for RunningCommand {
         // The program leads the session, so the kernel then sends SIGHUP to its children.
         let _ = self.child.kill();
         let _ = self.child.wait();
+
+        panics::assert_none_in_file(&self.line, &self.stdout_file);
+        panics::assert_none_in_file(&self.line, &self.stderr_file);
     }
 }
 
