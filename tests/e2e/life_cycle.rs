@@ -309,7 +309,9 @@ fn back_up_uninstall_and_restore(installation: &Installation) {
     uninstall(installation);
     installation.run(&format!("rm {VALUES_FILE}"));
     // A backup that fails must not damage the previous one.
-    installation.try_run(&back_up).expect_refused(&[]);
+    installation
+        .try_run(&back_up)
+        .expect_refused(&["revocations"]);
 
     let [stop, keys, revocations, start] =
         steps("docs/backup.md", "## Restore").map(|step| format!("backup='{backup}'\n{step}"));

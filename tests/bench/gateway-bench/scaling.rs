@@ -190,7 +190,7 @@ pub(crate) fn groups(world: &World) -> io::Result<()> {
     })?;
     let refused = machine_with_groups(2000)
         .get_credential(&world.issuer)
-        .expect_refused(&[]);
+        .expect_refused(&["groups"]);
     let message = refused.stderr.lines().rfind(|line| line.contains("groups"));
     print_line(format!(
         "  login with 2,000 groups: {}",

@@ -54,7 +54,7 @@ impl Site {
     #[track_caller]
     fn assert_drills_fail(&self, reason: &str) {
         for quorum in &self.quorums {
-            assert_says(&quorum.run_ceremony(&["drill"]).expect_refused(&[]), reason);
+            assert_fails_with(&quorum.run_ceremony(&["drill"]), reason);
         }
     }
 
@@ -75,6 +75,12 @@ fn assert_says(run: &CommandOutput, expected: &str) {
         "{expected}: {}",
         run.stderr
     );
+}
+
+#[track_caller]
+fn assert_fails_with(run: &CommandOutput, reason: &str) {
+    assert!(!run.ok, "the command should have failed: {run:?}");
+    assert_says(run, reason);
 }
 
 #[test]
@@ -202,15 +208,9 @@ fn fails_for_a_context_that_misses_the_gateway() {
         "--certificate-authority={}",
         cluster.ca_file().display()
     ));
-    assert_says(
-        &quorum.run_ceremony(&["drill"]).expect_refused(&[]),
-        "was not issued by the CA",
-    );
+    assert_fails_with(&quorum.run_ceremony(&["drill"]), "was not issued by the CA");
     set_cluster(format!("--server={}", cluster.url));
-    assert_says(
-        &alice.run(&["drill"]).expect_refused(&[]),
-        "does not connect through a gateway",
-    );
+    assert_fails_with(&alice.run(&["drill"]), "does not connect through a gateway");
 }
 
 #[test]
@@ -252,10 +252,8 @@ fn fails_for_an_expired_kit() {
     let holders = set_up_holders(&dir, &idp, &[(&gateway, "prod")]);
     let quorum = Quorum::create(&creator, vec![holders.0, holders.1], &["--fleet", "acme"]);
     opt_in(&gateway, &quorum);
-    let drill = quorum
-        .run_ceremony(&["drill", "--all-contexts"])
-        .expect_refused(&[]);
-    assert_says(&drill, "when the kit's CA is not valid");
+    let drill = quorum.run_ceremony(&["drill", "--all-contexts"]);
+    assert_fails_with(&drill, "when the kit's CA is not valid");
 }
 
 #[test]
@@ -305,7 +303,9 @@ fn doctor_passes_with_a_kubeconfig_outside_the_fleet() {
     let (alice, bob) = set_up_holders(&dir, &idp, &[(&eu, "prod"), (&lab, "test")]);
     let quorum = Quorum::create_by_holder(alice, vec![bob], &["--fleet", "acme"]);
     let machine = &quorum.participant("alice").machine;
-    assert!(!machine.gatepass(&["doctor"]).ok);
+    machine
+        .gatepass(&["doctor"])
+        .expect_failure_report(&["FAILED   break-glass"]);
 
     machine
         .kubectl(&["config", "delete-context", "eu"])

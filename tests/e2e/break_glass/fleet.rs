@@ -347,7 +347,9 @@ fn reports_each_cluster_and_opens_the_others() {
     let alice = quorum.participant("alice");
     let get_secrets =
         |context| alice.kubectl_in_emergency_session(&["--context", context, "get", "secrets"]);
-    alice.run(&["status"]).expect_refused(&[]);
+    alice
+        .run(&["status"])
+        .expect_failure_report(&["no gateway that this machine knows"]);
     alice
         .run(&open_args(&["-l", "env=prd"]))
         .expect_refused(&["matches the selection"]);
@@ -458,7 +460,7 @@ fn drill_checks_the_gateways_own_url() {
     edit(kubeconfig.replace(&eu.url, &other_url));
     let drill = quorum
         .run_ceremony(&["drill", "--context", "eu"])
-        .expect_refused(&[]);
+        .expect_refused(&["would not grant access"]);
     assert_row(
         &drill,
         "eu",

@@ -94,7 +94,7 @@ fn drill_verifies_shares_without_granting_access() {
     open.wait_for("FAILS: the API server does not accept the kit's certificates");
     open.wait_for("Ask the quorum anyway? [yes/no]");
     open.type_line("no");
-    assert!(!open.finish().status.success());
+    open.finish().expect_refused("declined to continue");
     alice
         .run(&["status"])
         .expect_refused(&["1 of the checks failed"]);

@@ -59,7 +59,7 @@ fn assert_no_access(participant: &Participant) {
     let whoami = participant
         .machine
         .kubectl(&["auth", "whoami"])
-        .expect_refused(&[]);
+        .expect_refused(&["cannot be reached"]);
     assert!(
         !whoami.stderr.contains("BREAK-GLASS"),
         "{}{}",
@@ -260,7 +260,7 @@ fn assert_report_detects_forged_signer(alice: &Participant, bob: &Participant) {
 
     let forged_report = alice
         .run(&["report", &path_arg(&forged_log)])
-        .expect_refused(&[]);
+        .expect_failure_report(&["NEEDS INVESTIGATION"]);
     assert!(
         forged_report.stdout.starts_with("NEEDS INVESTIGATION: "),
         "{}",

@@ -31,7 +31,10 @@ fn ceremony_needs_neither_provider_nor_issuer() {
     alice.kubectl_in_emergency_session(&get_secrets);
 
     alice.run(&["close"]).expect_ok();
-    alice.machine.kubectl(&get_secrets).expect_refused(&[]);
+    alice
+        .machine
+        .kubectl(&get_secrets)
+        .expect_refused(&["cannot be reached"]);
 }
 
 #[test]

@@ -20,7 +20,7 @@ static DIRS: TestDirs = TestDirs::new("prompts");
 /// Closes the stdin of a waiting process, asserts that it fails, and returns its stderr.
 fn abort(mut process: PipedProcess) -> String {
     process.close_stdin();
-    process.finish().expect_refused(&[]).stderr
+    process.finish().expect_refused(&["the input ended"]).stderr
 }
 
 #[test]
@@ -234,9 +234,9 @@ fn pasted_trailing_text_does_not_answer_prompts() {
         bob.type_line("");
         bob.wait_for("or `no` to decline:");
         bob.type_line("no");
-        let result = bob.finish();
+        let result = bob.finish().expect_refused("declined to continue");
         assert!(
-            !result.status.success() && !result.output.contains("BEGIN GATEPASS ANSWER"),
+            !result.output.contains("BEGIN GATEPASS ANSWER"),
             "{trailing_text:?}: {}",
             result.output
         );

@@ -174,7 +174,7 @@ fn drill(fixture: &mut Fixture) {
         drill.push(format!("--identity={}", path_arg(&holder.identity_file())));
     }
     let drill: Vec<_> = drill.iter().map(String::as_str).collect();
-    assert!(!ceremony(&drill).status.success(), "the kit is not trusted");
+    ceremony(&drill).expect_refused("would not grant access");
 
     fixture.trust_kit(&find_file(alice, ".kit"));
     ceremony(&drill).expect_ok();

@@ -121,8 +121,7 @@ fn pasted_trailing_text_does_not_answer_prompts() {
     bob.press(ENTER);
     bob.wait_for("Type the six words");
     bob.press(&format!("no{ENTER}"));
-    let result = bob.finish();
-    assert!(!result.status.success(), "{}", result.output);
+    let result = bob.finish().expect_refused("declined");
     assert!(
         !result.output.contains("BEGIN GATEPASS ANSWER"),
         "{}",

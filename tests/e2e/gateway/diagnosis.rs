@@ -142,7 +142,9 @@ fn tls_inspection_needs_an_explicit_ca_and_bearer_tokens() {
     );
     via_mitmproxy("get pods")
         .expect_refused(&["gateway.bearerTokens: always", "kubectl gatepass doctor"]);
-    let doctor = via_mitmproxy("gatepass doctor").expect_refused(&[]).stdout;
+    let doctor = via_mitmproxy("gatepass doctor")
+        .expect_failure_report(&["FAILED   gateway"])
+        .stdout;
     assert_line(&doctor, "FAILED   gateway", &bearer_token_advice);
 
     world
@@ -222,7 +224,10 @@ fn diagnoses_misconfigured_nginx() {
     // fails only well above the limit.
     let alice = user_with_groups(&world, "few-groups", 125);
     run_setup(&alice, &world.issuer.setup_command());
-    let doctor = alice.gatepass(&["doctor"]).expect_refused(&[]).stdout;
+    let doctor = alice
+        .gatepass(&["doctor"])
+        .expect_failure_report(&["FAILED   gateway"])
+        .stdout;
     assert_line(&doctor, "FAILED   gateway", &upgrade_advice);
     assert!(!doctor.contains(limit_advice[0]), "{doctor}");
     let bob = user_with_groups(&world, "many-groups", 250);

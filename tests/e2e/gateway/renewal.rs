@@ -195,7 +195,9 @@ fn next_command_starts_process_if_none_works() {
         status["pid"] == first && status["failure"].is_object()
     });
 
-    alice.kubectl(&["get", "--raw=/api"]).expect_refused(&[]);
+    alice
+        .kubectl(&["get", "--raw=/api"])
+        .expect_refused(&["Unable to connect to the server"]);
     until("a successor has started", || {
         background_process(&alice) != first
     });

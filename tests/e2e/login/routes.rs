@@ -31,7 +31,10 @@ fn login_and_renewal_bypass_a_closed_tunnel_that_doctor_reports() {
     alice.gatepass(&["login", "--context=here"]).expect_ok();
     renew(&alice, &world).expect_ok();
 
-    let report = alice.gatepass(&["doctor"]).expect_refused(&[]).stdout;
+    let report = alice
+        .gatepass(&["doctor"])
+        .expect_failure_report(&[CLOSED_PORT])
+        .stdout;
     assert!(
         report.contains(&format!("server {CLOSED_PORT}")),
         "{report}"

@@ -12,9 +12,9 @@ fn version_probe_leaves_login_to_the_command() {
     let alice = world.machine_without_desktop("alice");
 
     let mut probe = alice.get_credential_command(&world.issuer);
-    let refused = alice
-        .run(probe.env("KUBERLR_RESOLVING_VERSION", "1"))
-        .expect_refused(&[]);
+    let refused = alice.run(probe.env("KUBERLR_RESOLVING_VERSION", "1"));
+    // The probe gives no reason, because the command that follows it logs in.
+    assert!(!refused.ok && refused.stdout.is_empty(), "{refused:?}");
     assert!(alice.opened_urls().is_empty());
     assert!(!refused.stderr.contains("a login is needed"), "{refused:?}");
 

@@ -335,7 +335,7 @@ fn new_login_restores_access_unless_blocked() {
         .expect_refused(&["left"]);
     alice
         .gatepass(&["login", &world.issuer.url])
-        .expect_refused(&[]);
+        .expect_refused(&["left"]);
 
     let unrevoke = operator.run(&["unrevoke", "--user", "alice"]).expect_ok();
     assert!(
@@ -424,15 +424,15 @@ fn revocation_commands_require_rbac_permission() {
     assert_eq!(revocations, "");
     // Reserved and invalid targets are rejected even for users who may create revocations.
     let operator = Operator::new(&world);
-    for target in [
-        &["--user", "system:kube-scheduler"][..],
-        &["--group", "gatepass:break-glass"],
-        &["--group", "system:authenticated"],
-        &["--credential-id", "X509SHA256=abc"],
-        &["--user", ""],
+    for (flag, value, reason) in [
+        ("--user", "system:kube-scheduler", "lock everyone out"),
+        ("--group", "gatepass:break-glass", "only by its certificate"),
+        ("--group", "system:authenticated", "lock everyone out"),
+        ("--credential-id", "X509SHA256=abc", "hexadecimal digits"),
+        ("--user", "", "1 to 1024 bytes"),
     ] {
         operator
-            .run(&[&["revoke"], target].concat())
-            .expect_refused(&[]);
+            .run(&["revoke", flag, value])
+            .expect_refused(&["nothing was revoked", reason]);
     }
 }

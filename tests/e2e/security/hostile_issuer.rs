@@ -164,7 +164,9 @@ fn revocation_deletes_unexpired_credential() {
     fixture
         .interceptor
         .rewrite_responses(refuse_certificates("revoked", 403, Value::Null));
-    fixture.get_hostile_credential().expect_refused(&[]);
+    fixture
+        .get_hostile_credential()
+        .expect_refused(&["revoked"]);
     fixture.interceptor.rewrite_responses(|_, _, _| None);
     let status = fixture
         .alice
@@ -196,7 +198,7 @@ fn repeated_rejections_trigger_at_most_one_login() {
 
         // kubectl runs the plugin several times for its first request. Only the first run may start
         // a login.
-        fixture.get_hostile_credential().expect_refused(&[]);
+        fixture.get_hostile_credential().expect_refused(&[code]);
         let opens_before = fixture.browser_opens();
         assert!(opens_before <= 2, "{code}: at most one more login");
         for _ in 0..3 {

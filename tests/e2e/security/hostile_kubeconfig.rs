@@ -98,7 +98,7 @@ fn sends_no_credentials_to_untrusted_issuer() {
     fixture
         .alice
         .kubectl(&["get", "--raw=/version"])
-        .expect_refused(&[]);
+        .expect_refused(&["did not respond like a Gatepass issuer"]);
     assert_eq!(
         (untrusted.connections(), fixture.connections()),
         (1, before),

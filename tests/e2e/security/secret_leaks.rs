@@ -50,14 +50,14 @@ fn run_lifecycle(world: &World, alice: &Machine) -> Vec<String> {
     clock.set(0);
     alice
         .kubectl(&["auth", "whoami", "-v=10"])
-        .expect_refused(&[]);
+        .expect_refused(&["kubectl-gatepass: the identity provider"]);
     world
         .idp
         .set(&json!({"fail": {}, "tamper": {"authorization_code": {"nonce": "another"}}}));
     world.idp.revoke("alice");
     alice
         .kubectl(&["auth", "whoami", "-v=10"])
-        .expect_refused(&[]);
+        .expect_refused(&["nonce"]);
     world.idp.set(&json!({"tamper": {}}));
     alice.gatepass(&["login", &world.issuer.url]).expect_ok();
     alice.kubectl(&["auth", "whoami", "-v=10"]).expect_ok();

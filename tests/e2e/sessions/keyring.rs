@@ -53,9 +53,9 @@ fn whoami(machine: &Machine) -> CommandOutput {
 }
 
 /// Runs the plugin non-interactively, and asserts that it fails within the time limit.
-fn expect_no_credential(machine: &Machine) -> CommandOutput {
+fn expect_no_credential(machine: &Machine, reason: &str) -> CommandOutput {
     let start = Instant::now();
-    let run = get_credential(machine, false).expect_refused(&[]);
+    let run = get_credential(machine, false).expect_refused(&[reason]);
     assert!(start.elapsed() < TIME_LIMIT, "{:?}", start.elapsed());
     run
 }
@@ -285,12 +285,7 @@ fn other_container_cannot_use_kernel_session() {
     // Another container has the same paths and kernel keyring, but its own files.
     let (state_dir, backup_dir) = (alice.dir.join("state"), alice.dir.join("state-of-alice"));
     fs::rename(&state_dir, &backup_dir).expect("the scratch directory is writable");
-    let other_container = expect_no_credential(&alice);
-    assert!(
-        other_container.stderr.contains("kubectl gatepass login"),
-        "{}",
-        other_container.stderr
-    );
+    expect_no_credential(&alice, "kubectl gatepass login");
     fs::remove_dir_all(&state_dir).expect("the scratch directory is writable");
     fs::rename(&backup_dir, &state_dir).expect("the scratch directory is writable");
     whoami(&alice);
@@ -324,7 +319,10 @@ fn login_works_if_keyring_refuses_writes() {
         "the credential is stored"
     );
     alice.forget_credential();
-    assert_once(&expect_no_credential(&alice).stderr, "set `store: file`");
+    assert_once(
+        &expect_no_credential(&alice, "store: file").stderr,
+        "set `store: file`",
+    );
 
     // Switching to another store avoids the error.
     for (logins, store) in [(2, "kernel"), (3, "file")] {
@@ -366,7 +364,7 @@ fn session_resumes_after_keyring_is_unlocked() {
 
     // A renewal needs the keyring, and each command says that it is locked.
     alice.forget_credential();
-    let non_interactive = expect_no_credential(&alice);
+    let non_interactive = expect_no_credential(&alice, "the keyring is locked");
     assert_once(&non_interactive.stderr, "the keyring is locked");
     assert_once(&non_interactive.stderr, "unlock it");
     assert_eq!(
@@ -381,7 +379,10 @@ fn session_resumes_after_keyring_is_unlocked() {
         status.stdout
     );
 
-    let doctor = alice.gatepass(&["doctor"]).expect_refused(&[]).stdout;
+    let doctor = alice
+        .gatepass(&["doctor"])
+        .expect_failure_report(&["the keyring is locked"])
+        .stdout;
     assert_once(&doctor, "FAILED   keyring      the keyring is locked");
     alice
         .gatepass(&["logout"])
@@ -527,8 +528,8 @@ fn hanging_keyring_times_out_once() {
     );
 
     alice.forget_credential();
-    let non_interactive =
-        with_at_most_one_retry(&alice, || get_credential(&alice, false)).expect_refused(&[]);
+    let non_interactive = with_at_most_one_retry(&alice, || get_credential(&alice, false))
+        .expect_refused(&["the keyring did not respond"]);
     assert_once(
         &non_interactive.stderr,
         "the keyring did not respond within",
@@ -598,10 +599,9 @@ fn recovers_from_corrupt_entries() {
         // Also corrupt the session in the Secret Service, so that nothing usable is left.
         overwrite_session(&alice, "--collection=login", junk.as_bytes());
         overwrite_credential(&alice, junk.as_bytes(), "0x3f3f0000");
-        let non_interactive = expect_no_credential(&alice);
+        let non_interactive = expect_no_credential(&alice, "kubectl gatepass login");
         assert!(
-            non_interactive.stderr.contains("kubectl gatepass login")
-                && !non_interactive.stderr.contains('\x1b'),
+            !non_interactive.stderr.contains('\x1b'),
             "{}",
             non_interactive.stderr
         );

@@ -11,6 +11,7 @@ use harness::issuer::IssuerSetup;
 use harness::net::http::Http;
 use harness::operator::Operator;
 use harness::system::clock::Clock;
+use harness::system::panics;
 use harness::system::process::{open_for_append, until};
 use harness::system::terminal::Terminal;
 use harness::system::test_dirs::TestDirs;
@@ -125,6 +126,8 @@ impl Drop for ScopedCommand<'_> {
     fn drop(&mut self) {
         // `wait` first closes stdin, which makes the program exit.
         let _ = self.process.wait();
+
+        panics::assert_none_in_file("the plugin", &self.machine.dir.join("home/stderr"));
     }
 }
 

@@ -494,19 +494,26 @@ impl CommandOutput {
     /// Asserts that the command failed and that stderr contains all of `phrases`.
     #[track_caller]
     pub fn expect_refused(self, phrases: &[&str]) -> Self {
-        assert!(
-            !self.ok,
-            "the command should have failed:\n{}\n{}",
-            self.stdout, self.stderr
-        );
-        for phrase in phrases {
-            assert!(
-                self.stderr.contains(phrase),
-                "stderr does not contain {phrase:?}:\n{}",
-                self.stderr
-            );
-        }
+        self.assert_failed_with(&self.stderr, phrases);
         self
+    }
+
+    /// Like `expect_refused`, for a command such as `doctor` that gives the reason on stdout.
+    #[track_caller]
+    pub fn expect_failure_report(self, phrases: &[&str]) -> Self {
+        self.assert_failed_with(&self.stdout, phrases);
+        self
+    }
+
+    #[track_caller]
+    fn assert_failed_with(&self, stream: &str, phrases: &[&str]) {
+        let Self { ok, stdout, stderr } = self;
+        assert!(!phrases.is_empty(), "name the reason for the failure");
+        assert!(!ok, "the command should have failed:\n{stdout}\n{stderr}");
+
+        for phrase in phrases {
+            assert!(stream.contains(phrase), "expected {phrase:?} in:\n{stream}");
+        }
     }
 
     /// Parses stdout as JSON.

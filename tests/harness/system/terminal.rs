@@ -218,6 +218,15 @@ impl TerminalOutput {
         assert!(self.status.success(), "{}:\n{}", self.status, self.output);
         self
     }
+
+    /// Asserts that the program failed, and displayed `reason`.
+    #[track_caller]
+    pub fn expect_refused(self, reason: &str) -> Self {
+        let Self { status, output } = &self;
+        assert!(!status.success(), "the program succeeded:\n{output}");
+        assert!(output.contains(reason), "expected {reason:?} in:\n{output}");
+        self
+    }
 }
 
 impl Drop for Terminal {
