@@ -17,6 +17,7 @@ use kube::api::{
     Api, ApiResource, DynamicObject, GroupVersionKind, ListParams, Patch, PatchParams,
     ResourceExt as _, WatchParams,
 };
+use kube::core::response::reason::{CONFLICT, NOT_FOUND};
 pub(crate) use pod_ca::PodCa;
 use serde_json::{Value, json};
 use tower::BoxError;
@@ -190,7 +191,7 @@ impl PodSigner {
             .patch_status(&name, &PatchParams::default(), &status)
             .await
         {
-            Err(kube::Error::Api(status)) if status.is_conflict() || status.is_not_found() => {
+            Err(kube::Error::Api(status)) if matches!(&*status.reason, CONFLICT | NOT_FOUND) => {
                 Ok(())
             }
             result => Ok(result.map(drop)?),

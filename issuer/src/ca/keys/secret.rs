@@ -22,6 +22,7 @@ use gatepass_core::timestamp::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::{Api, PostParams, ResourceExt as _};
 use kube::config::InClusterError;
+use kube::core::response::reason::CONFLICT;
 use kube::{Client, Config};
 use last_good::{LastGood, LastGoodError, SaveOutcome, SavedSet};
 use plan::{Action, Candidates, Plan, SecretProblem};
@@ -364,7 +365,7 @@ pub(crate) async fn replace(secrets: &Api<Secret>, secret: &Secret) -> kube::Res
         .replace(&secret.name_any(), &parameters, secret)
         .await
     {
-        Err(kube::Error::Api(status)) if status.is_conflict() => Ok(false),
+        Err(kube::Error::Api(status)) if status.reason == CONFLICT => Ok(false),
         result => result.map(|_| true),
     }
 }

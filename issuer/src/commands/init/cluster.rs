@@ -26,6 +26,7 @@ use crate::ca::keys::OutputFile;
 use crate::ca::pki;
 use crate::cli::InitArgs;
 use crate::https::error_chain;
+use crate::kubernetes::lookup::get_if_exists;
 use crate::kubernetes::{api_server, kubeconfig, store};
 
 const REVOCATION_CRD: &str = include_str!("../../../../deploy/chart/crds/revocations.yaml");
@@ -232,7 +233,9 @@ fn current_cluster(kubeconfig: &Kubeconfig) -> Result<KubeconfigCluster, Cluster
 /// Whether an earlier `init --gateway` granted the service account impersonation permissions.
 async fn issuer_can_impersonate(client: &Client) -> Result<bool, kube::Error> {
     let roles: Api<ClusterRole> = Api::all(client.clone());
-    let role = roles.get_opt(ISSUER_NAME).await?.unwrap_or_default();
+    let role = get_if_exists(&roles, ISSUER_NAME)
+        .await?
+        .unwrap_or_default();
     let mut verbs = role.rules.iter().flatten().flat_map(|rule| &rule.verbs);
     Ok(verbs.any(|verb| verb.starts_with("impersonate")))
 }

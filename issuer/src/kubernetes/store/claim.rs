@@ -8,6 +8,7 @@ use gatepass_break_glass::certificate::GROUP;
 use k8s_openapi::api::core::v1::{Event, EventSource, ObjectReference};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::{Api, PostParams};
+use kube::core::response::reason::ALREADY_EXISTS;
 
 use super::{Store, error_message};
 
@@ -49,7 +50,7 @@ impl Store {
         let events: Api<Event> = Api::default_namespaced(client);
         match events.create(&PostParams::default(), &event).await {
             Ok(_) => Ok(Claim::Won),
-            Err(kube::Error::Api(status)) if status.is_already_exists() => Ok(Claim::Lost),
+            Err(kube::Error::Api(status)) if status.reason == ALREADY_EXISTS => Ok(Claim::Lost),
             Err(error) => Err(error_message(&error)),
         }
     }

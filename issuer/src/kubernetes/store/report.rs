@@ -13,6 +13,7 @@ use gatepass_core::cluster::Cluster;
 use gatepass_core::flows::credential::{GatewayCredential, Origin};
 use gatepass_core::timestamp::Timestamp;
 use kube::api::{Patch, PatchParams};
+use kube::core::response::reason::{CONFLICT, NOT_FOUND};
 use serde_json::Value;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -21,6 +22,7 @@ use super::revocation_object::RevocationObject;
 use super::seen::{Seen, Sighting};
 use super::status::{ReplicaView, StatusUpdate};
 use super::{Store, error_message};
+use crate::kubernetes::lookup::get_if_exists;
 use crate::sync::lock;
 
 /// The maximum number of queued status updates. If an update is dropped, it is queued again when
@@ -239,7 +241,7 @@ impl Store {
             let names = std::mem::take(&mut *lock(&self.observations.outdated));
 
             for name in names {
-                let response = self.resource.api.get_opt(&name).await;
+                let response = get_if_exists(&self.resource.api, &name).await;
                 match response.map(|object| object.map(RevocationObject::new)) {
                     Ok(Some(object)) if self.probes.are_needed_for(&object) => {
                         let _full = awaiting_probe.try_send((Instant::now(), object));
@@ -296,7 +298,7 @@ impl Store {
                 }
             }
             // Another replica wrote the status first, or the object was changed or deleted.
-            Err(kube::Error::Api(status)) if status.is_conflict() || status.is_not_found() => {}
+            Err(kube::Error::Api(status)) if matches!(&*status.reason, CONFLICT | NOT_FOUND) => {}
             Err(error) => self.log_status_error(&error),
         }
     }

@@ -14,9 +14,11 @@ use kube::Client;
 use kube::api::{
     DeleteParams, DynamicObject, ListParams, PostParams, ResourceExt as _, TypeMeta, WatchParams,
 };
+use kube::core::response::reason::CONFLICT;
 
 use super::error_message;
 use super::resource::{ResourceClient, WatchChange};
+use crate::kubernetes::lookup::get_if_exists;
 
 const KIND: &str = "SudoRequest";
 /// The label that holds the requester's subject ID.
@@ -51,7 +53,7 @@ impl SudoRequests {
         if !is_request_id(id) {
             return Err(Error::NotFound.into());
         }
-        let object = self.0.api.get_opt(id).await.map_err(to_refusal)?;
+        let object = get_if_exists(&self.0.api, id).await.map_err(to_refusal)?;
         let object = object.ok_or(Error::NotFound)?;
         let request =
             verify_request(&object, cluster, &cluster.hmac_keys).ok_or(Error::NotFound)?;
@@ -116,7 +118,9 @@ impl SudoRequests {
             .await
         {
             Ok(_) => Ok(WriteOutcome::Done),
-            Err(kube::Error::Api(status)) if status.is_conflict() => Ok(WriteOutcome::Conflict),
+            Err(kube::Error::Api(status)) if status.reason == CONFLICT => {
+                Ok(WriteOutcome::Conflict)
+            }
             Err(error) => Err(to_refusal(error)),
         }
     }

@@ -6,11 +6,13 @@ use gatepass_core::timestamp::Timestamp;
 use hyper::{Request, header};
 use kube::api::DeleteParams;
 use kube::client::Body;
+use kube::core::response::reason::{CONFLICT, NOT_FOUND};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc2822;
 
 use super::revocation_object::RevocationObject;
 use super::{Store, error_message};
+use crate::kubernetes::lookup::get_if_exists;
 
 /// The interval between sweeps. It can be long, because an expired revocation has no effect.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
@@ -61,7 +63,7 @@ impl Store {
 
         let now = self.verified_server_time().await?;
         for name in self.revocations.expired_names(now) {
-            let Some(object) = self.resource.api.get_opt(&name).await? else {
+            let Some(object) = get_if_exists(&self.resource.api, &name).await? else {
                 continue;
             };
             let revocation = RevocationObject::new(object);
@@ -75,7 +77,8 @@ impl Store {
             let parameters = DeleteParams::default().preconditions(revocation.preconditions());
             match self.resource.api.delete(&name, &parameters).await {
                 Ok(_) => tracing::info!(name, "deleted an expired revocation"),
-                Err(kube::Error::Api(status)) if status.is_not_found() || status.is_conflict() => {}
+                Err(kube::Error::Api(status))
+                    if matches!(&*status.reason, CONFLICT | NOT_FOUND) => {}
                 Err(error) => return Err(error.into()),
             }
         }

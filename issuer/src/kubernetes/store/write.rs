@@ -6,10 +6,12 @@ use gatepass_core::policy::revocation::ValidRevocation;
 use gatepass_core::refusal::Refusal;
 use gatepass_core::timestamp::Timestamp;
 use kube::api::{DynamicObject, PostParams};
+use kube::core::response::reason::{ALREADY_EXISTS, CONFLICT, NOT_FOUND};
 use serde_json::json;
 
 use super::revocation_object::RevocationObject;
 use super::{MAX_WRITE_ATTEMPTS, Store, error_message};
+use crate::kubernetes::lookup::get_if_exists;
 use crate::sync::lock;
 
 const ERROR_PREFIX: &str = "the revocation could not be written";
@@ -76,10 +78,10 @@ impl Store {
                 .await
             {
                 Ok(stored) => return self.apply_locally(stored),
-                Err(kube::Error::Api(status)) if status.is_already_exists() => {}
+                Err(kube::Error::Api(status)) if status.reason == ALREADY_EXISTS => {}
                 Err(error) => return Err(error.into()),
             }
-            let Some(mut old) = self.resource.api.get_opt(name).await? else {
+            let Some(mut old) = get_if_exists(&self.resource.api, name).await? else {
                 continue;
             };
             let existing = RevocationObject::new(old.clone());
@@ -104,7 +106,8 @@ impl Store {
                 .await
             {
                 Ok(stored) => return self.apply_locally(stored),
-                Err(kube::Error::Api(status)) if status.is_conflict() || status.is_not_found() => {}
+                Err(kube::Error::Api(status))
+                    if matches!(&*status.reason, CONFLICT | NOT_FOUND) => {}
                 Err(error) => return Err(error.into()),
             }
         }

@@ -15,6 +15,7 @@ use serde_json::json;
 
 use super::entries::{Entries, replace_file};
 use super::{FIELD_MANAGER, SecretError};
+use crate::kubernetes::lookup::get_if_exists;
 
 const LOCAL_COPY: &str = "..dropped-keys";
 const WRITE_BACK: &str = "written-back";
@@ -155,7 +156,7 @@ impl DroppedKeysRecord {
     }
 
     async fn fetch(&self) -> kube::Result<BTreeMap<String, String>> {
-        let config_map = self.config_maps.get_opt(&self.name).await?;
+        let config_map = get_if_exists(&self.config_maps, &self.name).await?;
         Ok(config_map
             .and_then(|object| object.data)
             .unwrap_or_default())
