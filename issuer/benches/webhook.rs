@@ -219,10 +219,13 @@ fn tls_connector(dir: &std::path::Path) -> TlsConnector {
         CertificateDer::from_pem_slice(&decode_field(user, "client-certificate-data"))
             .expect("a certificate");
     let key = PrivateKeyDer::from_pem_slice(&decode_field(user, "client-key-data")).expect("a key");
-    let config = ClientConfig::builder()
-        .with_root_certificates(roots)
-        .with_client_auth_cert(vec![certificate], key)
-        .expect("the certificate matches the key");
+    let config =
+        ClientConfig::builder_with_provider(rustls::crypto::aws_lc_rs::default_provider().into())
+            .with_safe_default_protocol_versions()
+            .expect("the provider supports the default versions")
+            .with_root_certificates(roots)
+            .with_client_auth_cert(vec![certificate], key)
+            .expect("the certificate matches the key");
     TlsConnector::from(Arc::new(config))
 }
 

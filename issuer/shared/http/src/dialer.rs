@@ -30,7 +30,7 @@ impl Proxy {
         }
 
         // hyper exposes its parser only through a matcher. This one matches every server.
-        let matcher = Matcher::builder().all(url.as_str()).build();
+        let matcher = Matcher::builder().all(url.as_str()).build_lossy();
         let any_server = Uri::from_static("https://server.invalid");
         matcher.intercept(&any_server).map(Self)
     }

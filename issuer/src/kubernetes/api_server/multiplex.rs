@@ -262,7 +262,7 @@ mod tests {
             watch().body("text".into()),
             watch().header(UPGRADE, "websocket").body(Body::empty()),
             watch()
-                .header(HeaderName::from_lowercase(b"a\"b").unwrap(), "")
+                .header(HeaderName::from_static("a!b"), "")
                 .body(Body::empty()),
         ] {
             assert!(!may_share(&request.unwrap()));

@@ -13,7 +13,12 @@ pub(crate) fn acceptor_and_ca() -> (TlsAcceptor, String) {
     let identity = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
     let key = identity.signing_key.serialize_der().try_into().unwrap();
 
-    let tls = rustls::ServerConfig::builder().with_no_client_auth();
+    let tls = rustls::ServerConfig::builder_with_provider(
+        rustls::crypto::aws_lc_rs::default_provider().into(),
+    )
+    .with_safe_default_protocol_versions()
+    .unwrap()
+    .with_no_client_auth();
     let mut tls = tls
         .with_single_cert(vec![identity.cert.der().clone()], key)
         .unwrap();

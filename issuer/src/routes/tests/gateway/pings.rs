@@ -19,7 +19,12 @@ use crate::kubernetes::api_server::anonymous_config;
 async fn start_api_server() -> (kube::Config, oneshot::Sender<()>) {
     let pair = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
     let key = pair.signing_key.serialize_der().try_into().unwrap();
-    let tls = rustls::ServerConfig::builder().with_no_client_auth();
+    let tls = rustls::ServerConfig::builder_with_provider(
+        rustls::crypto::aws_lc_rs::default_provider().into(),
+    )
+    .with_safe_default_protocol_versions()
+    .unwrap()
+    .with_no_client_auth();
     let mut tls = tls
         .with_single_cert(vec![pair.cert.der().clone()], key)
         .unwrap();
