@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use guide::Flags;
+use harness::system::panics::CheckedOutput as _;
 use harness::client::machine::{Machine, groups, kubeconfig};
 use harness::idp::Idp;
 use harness::issuer::exchange::ManualLogin;
@@ -224,8 +225,7 @@ impl Migration {
         let output = Command::new(binary("gatepass-issuer"))
             .args(["whois", "--config"])
             .args([self.issuer.dir().join("issuer.yaml"), claims_file])
-            .output()
-            .expect("gatepass-issuer runs");
+            .checked_output();
 
         assert!(!output.status.success());
         assert_contains(&combined_output(&output), "rejected: the claim `hd`");
