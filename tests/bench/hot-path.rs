@@ -123,7 +123,8 @@ fn cached_credential(servers: &Servers) -> io::Result<()> {
         "a cached credential needs no network"
     );
 
-    print_table("Cached credential", &subjects, &rounds)
+    print_table("Cached credential", &subjects, &rounds)?;
+    print_bus_calls(&subjects, |subject| milliseconds(subject.command(servers)))
 }
 
 fn renewal(title: &str, dir: &Path, servers: &Servers) -> io::Result<()> {
@@ -139,7 +140,8 @@ fn renewal(title: &str, dir: &Path, servers: &Servers) -> io::Result<()> {
         subject.time_renewal(servers)
     });
 
-    print_table(title, &subjects, &rounds)
+    print_table(title, &subjects, &rounds)?;
+    print_bus_calls(&subjects, |subject| subject.time_renewal(servers))
 }
 
 /// The first and last subjects run twice in a row when the order reverses. kubelogin gets that
@@ -289,6 +291,20 @@ fn print_table(title: &str, subjects: &[Subject], rounds: &[Vec<f64>]) -> io::Re
         let time = cell(quartiles(rounds, |round| round[index]));
         let ratio = cell(quartiles(rounds, |round| round[gatepass] / round[index]));
         print_line(format!("{time:>24}{ratio:>24}  {name}"))?;
+    }
+    Ok(())
+}
+
+/// Counts the calls in a run of their own, because a monitor slows the bus down.
+fn print_bus_calls(subjects: &[Subject], run: impl Fn(&Subject) -> f64) -> io::Result<()> {
+    if Store::best() != Store::SecretService {
+        return Ok(());
+    }
+
+    print_line(format!("{:>48}", "D-Bus calls"))?;
+    for subject in subjects {
+        let (_, calls) = subject.machine.bus_calls(|| run(subject));
+        print_line(format!("{:>48}  {}", calls.len(), subject.name))?;
     }
     Ok(())
 }

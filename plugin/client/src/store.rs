@@ -17,6 +17,7 @@ mod memory;
 mod native;
 #[cfg(target_os = "linux")]
 mod secret_service;
+mod sessions;
 mod timeout;
 
 use std::fmt::Debug;
@@ -81,6 +82,16 @@ trait Backend: Debug + Send + Sync {
     }
     /// The keys of all secrets that Gatepass has stored in this backend.
     fn keys(&self) -> Result<Vec<String>, StoreError>;
+    /// See [`Store::check_keyring_started`].
+    fn check_started(&self) -> Result<(), StoreError> {
+        Ok(())
+    }
+    /// See [`Store::forget_timeout`].
+    fn forget_timeout(&self) {}
+    /// See [`Store::recovers_from_timeout`].
+    fn recovers_from_timeout(&self, _key: &str) -> bool {
+        false
+    }
 }
 
 type Secret = Zeroizing<Vec<u8>>;
@@ -189,6 +200,28 @@ impl Store {
         last_hint.replace(hint.clone()) == Some(hint)
     }
 
+    /// Fails if an earlier call skipped the desktop keyring because it did not start. That keyring
+    /// may hold sessions.
+    pub fn check_keyring_started(&self) -> Result<(), StoreError> {
+        let keyring = self.persistent.as_ref();
+        keyring.map_or(Ok(()), |keyring| keyring.check_started())
+    }
+
+    /// Makes the next call try a Secret Service that has timed out, instead of failing at once.
+    pub(crate) fn forget_timeout(&self) {
+        if let Some(keyring) = &self.persistent {
+            keyring.forget_timeout();
+        }
+    }
+
+    /// Gives a Secret Service that has timed out more time, and returns whether it then responded.
+    /// Without an earlier timeout, this makes no call and returns false. On macOS, a timeout means
+    /// an unanswered dialog, which must not be repeated.
+    pub(crate) fn recovers_from_timeout(&self, entry: &Entry<'_>) -> bool {
+        let keyring = self.persistent.as_ref();
+        keyring.is_some_and(|keyring| keyring.recovers_from_timeout(&entry.key(&self.state_dir)))
+    }
+
     pub fn load(&self, entry: &Entry<'_>) -> Result<Option<Zeroizing<Vec<u8>>>, StoreError> {
         Ok(self.find(entry)?.map(|stored| stored.secret))
     }
@@ -245,15 +278,27 @@ impl Store {
         secret: &[u8],
         expires_in: Option<Duration>,
     ) -> Result<(), StoreError> {
+        self.save_in(self.backends(entry), entry, secret, expires_in)
+    }
+
+    fn save_in<'a>(
+        &self,
+        mut backends: impl Iterator<Item = (&'a dyn Backend, FallbackRule)>,
+        entry: &Entry<'_>,
+        secret: &[u8],
+        expires_in: Option<Duration>,
+    ) -> Result<(), StoreError> {
         let key = entry.key(&self.state_dir);
         let attributes = Attributes {
             label: entry.label(),
             expires_in,
         };
 
-        let mut backends = self.backends(entry);
         let mut previous_error = None;
-        for (backend, falls_back) in backends.by_ref() {
+        loop {
+            let Some((backend, falls_back)) = backends.next() else {
+                return Err(previous_error.expect("at least one backend was tried"));
+            };
             match backend.set(&key, secret, &attributes) {
                 Ok(()) => break,
                 Err(error) if falls_back(&error) => {

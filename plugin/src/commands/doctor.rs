@@ -300,6 +300,7 @@ fn check_keyring(store: Result<Store, StoreError>, issuers: &[TrustedIssuer]) ->
         store.save(&entry, b"trial", None)?;
         let found = store.find(&entry)?;
         store.delete(&entry)?;
+        store.check_keyring_started()?;
 
         let intact = found.filter(|found| found.secret.as_slice() == b"trial");
         Ok(intact.map(|found| found.backend))
@@ -315,6 +316,11 @@ fn check_keyring(store: Result<Store, StoreError>, issuers: &[TrustedIssuer]) ->
             CHECK,
             "a test entry was written to the keyring, but could not be read back",
             "choose a different keyring with `store:` in ~/.config/gatepass/config.yaml",
+        ),
+        Err(error @ StoreError::NotStarted) => CheckResult::warning(
+            CHECK,
+            format!("{error}, so renewals are slow, and new sessions are lost on restart"),
+            error.hint(),
         ),
         Err(error) => CheckResult::error(CHECK, &error.into()),
     }

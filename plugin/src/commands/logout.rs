@@ -117,7 +117,8 @@ async fn end_sessions(
         selected_sessions.extend(fallback);
     }
 
-    if selected_sessions.is_empty() && failures.messages.is_empty() {
+    let is_list_complete = failures.messages.is_empty() && store.check_keyring_started().is_ok();
+    if selected_sessions.is_empty() && is_list_complete {
         let profile = match scope {
             Scope::All => String::new(),
             Scope::Forget => " at this issuer".into(),
@@ -141,6 +142,14 @@ async fn end_sessions(
         needs_retry: false,
     };
     ctx.end_each(&selected_sessions).await;
+    if let Err(error) = store.check_keyring_started() {
+        ctx.needs_retry = true;
+        ctx.failures.add(
+            format!("{error}, so any session that it holds is still valid"),
+            "start the keyring, and log out again. If it never runs on this machine, set `store: \
+             kernel` in ~/.config/gatepass/config.yaml",
+        );
+    }
     if let Some(url) = forgotten {
         forget::forget(&mut ctx, url, paths);
     }
@@ -267,6 +276,8 @@ impl LogoutContext<'_> {
 
         let deleted = match credential_deletion.and(session_deletion) {
             Ok(deleted) => deleted,
+            // This is reported once for all sessions.
+            Err(StoreError::NotStarted) => return Ok(LogoutOutcome::Failed),
             // An unavailable keyring is a failure only if a recorded login suggests that it holds a
             // session.
             Err(error)

@@ -9,6 +9,7 @@
 #       --no-bus              no bus: DBUS_SESSION_BUS_ADDRESS unset, XDG_RUNTIME_DIR empty
 #       --denied              daemon runs unlocked, and the bus denies all access to it
 # CMD finds the daemon's pid in the file $KEYRING_PID_FILE. A daemon that exits is restarted, unlocked if it was before.
+# The restart waits while the file $XDG_RUNTIME_DIR/keyring-outage exists.
 # Packages (Debian 12): apt-get install -y --no-install-recommends gnome-keyring dbus dbus-bin libsecret-tools keyutils
 # The caller's keyring is not affected: the script creates its own XDG_DATA_HOME, XDG_RUNTIME_DIR and bus in a temporary directory, and
 # kills only the processes that it started.
@@ -39,10 +40,11 @@ deny() {
   dbus-send --session --print-reply --dest=org.freedesktop.DBus / org.freedesktop.DBus.ReloadConfig >/dev/null; }
 
 if [ "$MODE" != no-bus ]; then
-  # Omit <servicedir>, so that D-Bus cannot activate a second, locked daemon or gcr-prompter.
+  # Use an empty <servicedir>, so that D-Bus cannot activate a second, locked daemon or gcr-prompter.
+  mkdir "$T/run/services"
   cat > "$T/bus.conf" <<X
 <!DOCTYPE busconfig PUBLIC "-//freedesktop//DTD D-Bus Bus Configuration 1.0//EN" "http://www.freedesktop.org/standards/dbus/1.0/busconfig.dtd">
-<busconfig><type>session</type><listen>unix:path=$T/run/bus</listen><auth>EXTERNAL</auth>
+<busconfig><type>session</type><listen>unix:path=$T/run/bus</listen><auth>EXTERNAL</auth><servicedir>$T/run/services</servicedir>
 <policy context="default"><allow send_destination="*" eavesdrop="true"/><allow eavesdrop="true"/><allow own="*"/></policy></busconfig>
 X
   dbus-daemon --config-file="$T/bus.conf" --nofork --nopidfile 2>"$T/bus.log" & PIDS+=($!)
@@ -63,6 +65,7 @@ daemon() { # $1: unlock|start. Restarts the daemon when it exits, because gnome-
     # SIGTRAP, SIGABRT, SIGBUS and SIGSEGV. tests/run recognizes this line.
     case $status in 133|134|135|139) echo "headless-keyring: gnome-keyring-daemon crashed" >&2;; esac
     [ -e "$T/stop" ] || { echo "headless-keyring: gnome-keyring-daemon died, restarting" >&2; sleep 0.1; }
+    while [ -e "$T/run/keyring-outage" ]; do : >"$T/gkd.pid"; sleep 0.1; done
   done; }
 up() { daemon "$1" & PIDS+=($!)
   # On a busy machine the daemon responds before it is unlocked. Rarely it never unlocks, and is then restarted.

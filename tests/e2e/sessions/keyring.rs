@@ -67,25 +67,24 @@ fn get_credential(machine: &Machine, interactive: bool) -> CommandOutput {
 }
 
 /// Runs a command, and asserts that it calls the keyring at most twice: one attempt and one retry.
-/// Each call is one D-Bus connection.
 #[track_caller]
 fn with_at_most_one_retry(
     machine: &Machine,
     command: impl FnOnce() -> CommandOutput,
 ) -> CommandOutput {
-    // D-Bus numbers its connections sequentially, as in `:1.42`.
-    let next_connection_number = || -> u32 {
-        let args = "--print-reply --dest=org.freedesktop.DBus / org.freedesktop.DBus.GetId";
-        let reply = machine.run(machine.command("dbus-send").args(args.split(' ')));
-        let reply = reply.expect_ok().stdout;
-        let mut reply_fields = reply.split(' ');
-        let number =
-            reply_fields.find_map(|word| word.strip_prefix("destination=:1.")?.parse().ok());
-        number.expect("the reply contains the connection's number")
-    };
-    let (before, run) = (next_connection_number(), command());
-    let calls = next_connection_number() - before - 1;
-    assert!(calls <= 2, "{calls} calls: {}", run.stderr);
+    with_at_most_attempts(2, machine, command)
+}
+
+#[track_caller]
+fn with_at_most_attempts(
+    limit: usize,
+    machine: &Machine,
+    command: impl FnOnce() -> CommandOutput,
+) -> CommandOutput {
+    let (run, calls) = machine.bus_calls(command);
+
+    let attempts = calls.iter().filter(|method| *method == "OpenSession");
+    assert!(attempts.count() <= limit, "{calls:?}: {}", run.stderr);
     run
 }
 
@@ -491,7 +490,7 @@ fn opens_session_stored_as_plain_json() {
 }
 
 #[test]
-fn hanging_keyring_times_out_once() {
+fn hanging_keyring_is_retried_only_for_a_login() {
     // Log in 530 seconds in the past, so that in the present the credential is due for renewal but
     // has not expired.
     let world = World::with_clock(&DIRS, "hung", -530);
@@ -535,8 +534,12 @@ fn hanging_keyring_times_out_once() {
         "the keyring did not respond within",
     );
     assert_once(&non_interactive.stderr, "restart the keyring");
-    let login = with_at_most_one_retry(&alice, || alice.kubectl(&["auth", "whoami", "-o", "json"]))
-        .expect_ok();
+
+    // A login is preceded by three reads and followed by one, each with a retry.
+    let login = with_at_most_attempts(8, &alice, || {
+        alice.kubectl(&["auth", "whoami", "-o", "json"])
+    })
+    .expect_ok();
     assert_eq!(login.json()["status"]["userInfo"]["username"], "alice");
     assert_once(
         &login.stderr,

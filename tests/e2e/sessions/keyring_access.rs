@@ -1,9 +1,10 @@
-//! How a renewal uses the desktop keyring: with one connection, across a restart, and if it hangs.
+//! How the plugin uses a desktop keyring that is healthy, restarts, hangs or does not start.
 
 use std::process::Stdio;
 
 use harness::client::machine::{Browser, Keyring, Machine};
 use harness::system::process::until;
+use harness::system::terminal::Terminal;
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;
 
@@ -99,4 +100,95 @@ fn fifty_commands_time_out_together() {
         let stderr = String::from_utf8_lossy(&output.stderr);
         assert!(stderr.contains("the keyring did not respond"), "{stderr}");
     }
+}
+
+#[test]
+fn cached_credential_makes_no_bus_call() {
+    let (_world, alice) = due_for_refresh("cached");
+
+    let (_, renewal) = alice.bus_calls(|| alice.whoami());
+    let (_, cached) = alice.bus_calls(|| alice.whoami());
+
+    assert!(renewal.contains(&"GetSecret".into()), "{renewal:?}");
+    assert_eq!(cached, [""; 0]);
+}
+
+/// Starts kubectl at a terminal, and returns when its first read of the keyring has timed out.
+fn start_and_time_out(machine: &Machine, args: &[&str]) -> Terminal {
+    let mut monitor = machine.monitor_bus();
+    let kubectl = Terminal::start(machine.command("kubectl").args(args));
+    monitor.wait_for("NameHasOwner");
+    kubectl
+}
+
+#[test]
+fn keyring_that_is_slow_once_costs_no_login() {
+    let (_world, alice) = due_for_refresh("slow");
+    alice.signal_keyring("STOP");
+
+    let kubectl = start_and_time_out(&alice, &["auth", "whoami"]);
+    alice.signal_keyring("CONT");
+
+    kubectl.finish().expect_ok();
+    assert_eq!(alice.opened_urls().len(), 1);
+}
+
+#[test]
+fn keyring_that_starts_late_costs_no_login() {
+    let (_world, alice) = due_for_refresh("late");
+    alice.start_keyring_outage();
+
+    let kubectl = start_and_time_out(&alice, &["auth", "whoami"]);
+    alice.end_keyring_outage();
+
+    kubectl.finish().expect_ok();
+    assert_eq!(alice.opened_urls().len(), 1);
+}
+
+#[test]
+fn keyring_that_recovers_during_a_login_stores_the_session() {
+    let (_world, alice) = due_for_refresh("recovering");
+    let login_token = || alice.stored_sessions().remove(0)["loginToken"].take();
+    let old_token = login_token();
+    alice.signal_keyring("STOP");
+
+    let login = start_and_time_out(&alice, &["gatepass", "login"]);
+    alice.signal_keyring("CONT");
+
+    login.finish().expect_ok();
+    assert_ne!(login_token(), old_token);
+}
+
+#[test]
+fn login_lasts_if_the_keyring_never_starts() {
+    let (_world, alice) = due_for_refresh("never-starts");
+    alice.start_keyring_outage();
+
+    let login = alice.kubectl(&["gatepass", "login"]).expect_ok();
+    assert!(login.stderr.contains("store: kernel"), "{login:?}");
+
+    alice.forget_credential();
+    let (_, calls) = alice.bus_calls(|| alice.whoami());
+    let attempts = calls.iter().filter(|method| *method == "OpenSession");
+    assert_eq!(attempts.count(), 2, "only the first read waits: {calls:?}");
+    assert_eq!(alice.opened_urls().len(), 2);
+}
+
+#[test]
+fn logout_fails_until_the_keyring_has_started() {
+    let (world, alice) = due_for_refresh("logout");
+    alice.start_keyring_outage();
+    alice.kubectl(&["gatepass", "login"]).expect_ok();
+    let logout = || alice.gatepass(&["logout", &world.issuer.url, "--forget"]);
+
+    logout().expect_refused(&[
+        "its refresh token was revoked",
+        "did not start in time",
+        "is still trusted",
+    ]);
+
+    alice.end_keyring_outage();
+    assert_eq!(alice.stored_sessions().len(), 1);
+    logout().expect_ok();
+    assert_eq!(alice.stored_sessions().len(), 0);
 }

@@ -1,5 +1,6 @@
 //! An isolated client machine: home directory, keyring, browser, kubeconfig and plugin.
 
+mod bus;
 mod desktop;
 mod store;
 mod terminal;
@@ -12,6 +13,7 @@ use std::process::{Command, Stdio};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+pub use bus::BusMonitor;
 use desktop::{BROWSER_CA_FILE, BROWSER_USER_FILE, Desktop, write_browser, write_noop_browser};
 pub use desktop::{Browser, Keyring};
 use serde_json::{Value, json};

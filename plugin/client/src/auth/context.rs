@@ -65,7 +65,7 @@ pub fn stored_session(
     entry: &Entry<'_>,
     now: OffsetDateTime,
 ) -> Result<(Option<Session>, Option<&'static str>), StoreError> {
-    let Some(found) = store.find(entry)? else {
+    let Some(found) = store.find_session(entry)? else {
         return Ok((None, None));
     };
 
@@ -279,9 +279,7 @@ impl TrustedContext<'_> {
     /// Stores a session, and returns whether that succeeded. `kind` names it in the warning.
     pub fn save_session(&self, session: &Session, kind: &str) -> bool {
         let ttl = Some(session.remaining(self.clock.now()));
-        let saved = self
-            .store
-            .save(&self.session_entry(), &session.write(), ttl);
+        let saved = self.store.save_session(&self.session_entry(), session, ttl);
 
         if let Err(error) = &saved {
             let consequence = "you will have to log in again when the credential expires";

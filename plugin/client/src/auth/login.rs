@@ -426,6 +426,9 @@ async fn start_session(
     let ca = ctx.pins.identity_provider.ca(ctx.settings)?;
     session.idp_ca = Some(ca.map_or(LoginCa::System, LoginCa::Pem));
 
+    // The keyring may have recovered while the user logged in.
+    ctx.store.forget_timeout();
+
     let may_switch_account = trigger == Trigger::LoginCommand;
     if !may_switch_account && would_replace_other_account(ctx, &session)? {
         return Err(Error::AccountMismatch {

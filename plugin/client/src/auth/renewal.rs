@@ -41,7 +41,7 @@ pub async fn renew_from(
 ) -> Result<Credential, Error> {
     let started = ctx.clock.now();
     if stored.is_none() {
-        return Err(ctx.login_required(NO_SESSION.into()));
+        return Err(no_session(ctx));
     }
 
     let (lock, known_session) = match held_lock {
@@ -186,8 +186,14 @@ async fn request_and_save<T>(
 }
 
 fn read_session(ctx: &TrustedContext<'_>) -> Result<Session, Error> {
-    ctx.session()?
-        .ok_or_else(|| ctx.login_required(NO_SESSION.into()))
+    ctx.session()?.ok_or_else(|| no_session(ctx))
+}
+
+fn no_session(ctx: &AuthContext<'_>) -> Error {
+    ctx.login_required(match ctx.store.check_keyring_started() {
+        Ok(()) => NO_SESSION.into(),
+        Err(error) => format!("no session was found, and {error}"),
+    })
 }
 
 fn needs_refresh(ctx: &TrustedContext<'_>, session: &Session) -> bool {

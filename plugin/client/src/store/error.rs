@@ -21,6 +21,10 @@ pub enum StoreError {
     /// The session bus has no Secret Service.
     #[error("no keyring (Secret Service) is running on this D-Bus session bus")]
     NoService,
+    /// The session bus is still waiting for the Secret Service that it launched. Under VNC, that
+    /// service often connects to another bus.
+    #[error("the keyring (Secret Service) did not start in time")]
+    NotStarted,
     /// The keyring has never been set up, or it is locked and does not hold the entry. Both are
     /// usual over SSH and in WSL.
     #[error("the keyring has no unlocked default collection")]
@@ -71,6 +75,7 @@ impl StoreError {
             }
             Self::NoBus | Self::NeedsPrompt => return USE_ANOTHER_STORE.into(),
             Self::NoService => "start a keyring such as gnome-keyring or KWallet",
+            Self::NotStarted => "start gnome-keyring or KWallet on this D-Bus session bus",
             Self::NoCollection => {
                 "create or unlock the default keyring, for example with Passwords and Keys \
                  (seahorse)"
@@ -115,7 +120,11 @@ impl StoreError {
     pub fn is_unavailable(&self) -> bool {
         matches!(
             self,
-            Self::NoBus | Self::NoService | Self::NoCollection | Self::NeedsPrompt
+            Self::NoBus
+                | Self::NoService
+                | Self::NotStarted
+                | Self::NoCollection
+                | Self::NeedsPrompt
         )
     }
 
@@ -148,6 +157,7 @@ mod tests {
             StoreError::Locked,
             StoreError::NoBus,
             StoreError::NoService,
+            StoreError::NotStarted,
             StoreError::NoCollection,
         ] {
             assert!(error.hint().contains("store: kernel"), "{}", error.hint());

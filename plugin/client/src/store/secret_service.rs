@@ -6,6 +6,7 @@
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{fmt, thread};
@@ -17,12 +18,16 @@ use dbus_secret_service::{
 use zeroize::Zeroizing;
 
 use super::timeout::Timeout;
-use super::{Attributes, Backend, SERVICE, Secret, StoreError};
+use super::{Attributes, Backend, KEYRING_TIMEOUT, SERVICE, Secret, StoreError};
 
 const NAME: &str = "the Secret Service";
 const USERNAME: &str = "username";
 /// Marks a secret that [`encode`] has encoded.
 const BASE64_PREFIX: &[u8] = b"base64:";
+
+/// Whether a call has waited in vain for the keyring to start. One process may open several stores,
+/// and only the first should wait.
+static HAS_FAILED_TO_START: AtomicBool = AtomicBool::new(false);
 
 /// Items of the default collection, found by the attributes `service` and `username`.
 #[derive(Debug)]
@@ -51,7 +56,7 @@ impl DesktopKeyring {
         let key = key.to_owned();
         let connection = self.connection.clone();
         self.timeout.run(move || {
-            connection.run_with_retry(|keyring| {
+            connection.run(|keyring| {
                 let attributes = HashMap::from([("service", SERVICE), (USERNAME, key.as_str())]);
                 operation(keyring, attributes)
             })
@@ -123,7 +128,7 @@ impl Backend for DesktopKeyring {
     fn keys(&self) -> Result<Vec<String>, StoreError> {
         let connection = self.connection.clone();
         self.timeout.run(move || {
-            connection.run_with_retry(|keyring| {
+            connection.run(|keyring| {
                 let found = keyring.search_items(HashMap::from([("service", SERVICE)]))?;
                 let mut keys = Vec::new();
                 for item in found.unlocked.iter().chain(&found.locked) {
@@ -131,6 +136,27 @@ impl Backend for DesktopKeyring {
                 }
                 Ok(keys)
             })
+        })
+    }
+
+    fn check_started(&self) -> Result<(), StoreError> {
+        if HAS_FAILED_TO_START.load(Ordering::Relaxed) {
+            return Err(StoreError::NotStarted);
+        }
+        Ok(())
+    }
+
+    fn forget_timeout(&self) {
+        self.timeout.forget_failure();
+    }
+
+    fn recovers_from_timeout(&self, key: &str) -> bool {
+        const RETRIES: usize = 2;
+
+        (0..RETRIES).any(|_| {
+            let was_slow = self.timeout.forget_failure();
+            let was_starting = HAS_FAILED_TO_START.swap(false, Ordering::Relaxed);
+            (was_slow || was_starting) && self.get(key).is_ok()
         })
     }
 }
@@ -209,6 +235,24 @@ impl Connection {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Runs `operation`, and tells a keyring that has not started from one that is slow.
+    fn run<T>(
+        &self,
+        operation: impl Fn(&SecretService) -> Result<T, ServiceError>,
+    ) -> Result<T, StoreError> {
+        if HAS_FAILED_TO_START.load(Ordering::Relaxed) && is_absent_from_bus() {
+            return Err(StoreError::NotStarted);
+        }
+
+        match self.run_with_retry(operation) {
+            Err(StoreError::Timeout { .. }) if is_absent_from_bus() => {
+                HAS_FAILED_TO_START.store(true, Ordering::Relaxed);
+                Err(StoreError::NotStarted)
+            }
+            result => result,
+        }
+    }
+
     /// Runs `operation`, retrying once on a new connection if the keyring may have exited. When
     /// several clients open sessions concurrently, gnome-keyring crashes once in ten thousand calls
     /// and is then restarted.
@@ -250,6 +294,17 @@ impl Connection {
             other => other,
         })
     }
+}
+
+/// Whether the bus confirms that no Secret Service is running. This does not launch one.
+fn is_absent_from_bus() -> bool {
+    const BUS: &str = "org.freedesktop.DBus";
+
+    let has_owner = dbus::blocking::Connection::new_session().and_then(|connection| {
+        let bus = connection.with_proxy(BUS, "/org/freedesktop/DBus", KEYRING_TIMEOUT);
+        bus.method_call(BUS, "NameHasOwner", ("org.freedesktop.secrets",))
+    });
+    matches!(has_owner, Ok((false,)))
 }
 
 impl From<&ServiceError> for StoreError {

@@ -1,3 +1,5 @@
+mod sessions;
+
 use std::collections::HashMap;
 use std::sync::Barrier;
 use std::thread;
@@ -150,6 +152,7 @@ fn sessions_use_kernel_only_without_desktop() {
     for (error, falls_back) in [
         (StoreError::NoBus, true),
         (StoreError::NoService, true),
+        (StoreError::NotStarted, true),
         (StoreError::NeedsPrompt, true),
         (StoreError::Locked, false),
         (StoreError::NoCollection, true),

@@ -26,6 +26,16 @@ impl Timeout {
         }
     }
 
+    /// Lets the next call run. Returns whether a failure was remembered.
+    #[cfg(target_os = "linux")]
+    pub(super) fn forget_failure(&self) -> bool {
+        let mut last_failure = self
+            .last_failure
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        last_failure.take().is_some()
+    }
+
     pub(super) fn run<T: Send + 'static>(
         &self,
         call: impl FnOnce() -> Result<T, StoreError> + Send + 'static,

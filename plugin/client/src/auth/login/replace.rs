@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::auth::context::{TrustedContext, stored_session};
 use crate::config::trusted_issuers::TrustedIssuer;
-use crate::error::Error;
+use crate::error::{Error, with_hint};
 use crate::session::{CannotRefresh, ReplacedSession, Session};
 
 /// Whether this session would replace another account's session that other clusters share. Logging
@@ -53,6 +53,10 @@ pub(super) async fn replace_session(
     ctx.session_attempts().record_login(session);
     if !ctx.save_session(session, "session") {
         let _ = ctx.store.delete(&ctx.session_entry());
+    }
+    if let Err(error) = ctx.store.check_keyring_started() {
+        let problem = format!("{error}; until it does, each renewal waits some seconds for it");
+        ctx.say(&with_hint(problem, Some(error.hint())));
     }
 
     // Delete the old session's credentials at every cluster that shares the session.

@@ -20,6 +20,8 @@ pub struct LoginNeed<'a> {
 pub async fn once(need: LoginNeed<'_>) -> Result<LoggedIn<'_>, Error> {
     let ctx = &need.ctx;
     let started = ctx.clock.now();
+    // A slow keyring may hold a session. Wait before locking, so that processes wait in parallel.
+    let has_keyring_recovered = ctx.store.recovers_from_timeout(&ctx.session_entry());
     let lock = lock_login(ctx, None).await?;
 
     // Wait for any renewal in progress, which may make the login unnecessary: another process may
@@ -30,7 +32,7 @@ pub async fn once(need: LoginNeed<'_>) -> Result<LoggedIn<'_>, Error> {
     if let Some(credential) = cache::load(ctx).fresh() {
         return Ok(LoggedIn::Credential(credential.into()));
     }
-    if stored_fingerprint(ctx) != need.old_fingerprint {
+    if has_keyring_recovered || stored_fingerprint(ctx) != need.old_fingerprint {
         match renew(ctx, None).await {
             Err(Error::LoginRequired { .. }) => {}
             renewed => return Ok(LoggedIn::Credential(renewed?.into())),
