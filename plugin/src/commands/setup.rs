@@ -76,6 +76,9 @@ pub async fn setup(
     files.extend(kuberc::propose_entry(env, &program, ctx.ui)?);
     show_entry(ctx, &applied.context, &server, &program, &files);
     show_replaced_settings(ctx, &applied);
+    if let Some(warning) = &applied.warning {
+        ctx.say(warning);
+    }
     kubectl_version::warn_if_too_old(env, ctx.ui).await;
     proxy::warn_if_incompatible(ctx, &pins, discovery.gateway.as_ref()).await;
     if command.dry_run {

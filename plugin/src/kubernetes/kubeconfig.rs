@@ -2,6 +2,7 @@
 //! no program, and merges the files as kubectl does.
 
 mod exec;
+mod other_credentials;
 mod view;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -70,6 +71,7 @@ pub struct User {
     pub username: Option<String>,
     pub client_certificate: Option<String>,
     pub client_certificate_data: Option<String>,
+    pub auth_provider: Option<Value>,
     #[serde(rename = "as")]
     pub as_user: Option<String>,
     pub as_uid: Option<String>,

@@ -14,7 +14,7 @@ use serde_json::Value;
 use super::{CHECK_TIMEOUT, CheckResult, CheckStatus, MAX_HEAVY_CHECKS};
 use crate::cli::ConnectionArgs;
 use crate::kubernetes::context::Contexts;
-use crate::kubernetes::kubeconfig::{Context, User};
+use crate::kubernetes::kubeconfig::Context;
 use crate::kubernetes::kubectl::{self, Failure, KubectlError};
 use crate::kubernetes::target::Target;
 use crate::parallel::for_each_cluster_up_to;
@@ -127,16 +127,8 @@ async fn check_access(
     };
     let escaped_name = Escaped(name);
 
-    if let Some(credential) = other_credential(user) {
-        let message = format!(
-            "context {escaped_name}: its user also has {credential}, and kubectl uses that instead \
-             of kubectl-gatepass"
-        );
-        return CheckResult::failed(
-            CHECK,
-            message,
-            "remove it from the context's user entry in the kubeconfig",
-        );
+    if let Some((problem, remedy)) = user.other_credentials(name) {
+        return CheckResult::failed(CHECK, problem, remedy);
     }
 
     if !user.exec.runs_this_program(local_state.search_path) {
@@ -289,19 +281,6 @@ fn suggest_repair(
     CheckResult::new(CHECK, line.state, message, Some(hint))
 }
 
-/// Describes any other credential in the user entry, which kubectl would use instead of the plugin.
-fn other_credential(user: &User) -> Option<&'static str> {
-    let credentials = [
-        ("a token", &user.token),
-        ("a token file", &user.token_file),
-        ("a username", &user.username),
-        ("a client certificate", &user.client_certificate),
-        ("a client certificate", &user.client_certificate_data),
-    ];
-    let credential = credentials.iter().find(|(_, value)| value.is_some());
-    credential.map(|(description, _)| *description)
-}
-
 async fn whoami(connection: &ConnectionArgs) -> Result<Vec<u8>, KubectlError> {
     let output = kubectl::query(connection, &["auth", "whoami", "-o", "json"], CHECK_TIMEOUT).await;
     match output {
@@ -435,6 +414,7 @@ mod tests {
             ("token", "a token"),
             ("tokenFile", "a token file"),
             ("client-certificate-data", "a client certificate"),
+            ("auth-provider", "an auth provider"),
         ] {
             let lines = check_with_field(field, "s");
             let [line] = &lines[..] else {

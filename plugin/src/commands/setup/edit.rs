@@ -10,6 +10,7 @@ use super::entries::{Names, context_entry, entries};
 use super::kubeconfig::Kubeconfig;
 use super::{SetupError, profile};
 use crate::cli::SetupArgs;
+use crate::kubernetes::kubeconfig::User;
 
 /// What the user confirms. The names of the entries are not part of it, because they depend on the
 /// kubeconfig's other entries.
@@ -26,6 +27,8 @@ pub(super) struct Applied {
     pub(super) entries: Value,
     /// The settings of the user entry before the edit, or null.
     pub(super) old_user: Value,
+    /// Why kubectl would not run the plugin, even after the edit.
+    pub(super) warning: Option<String>,
 }
 
 impl Edit<'_> {
@@ -49,7 +52,10 @@ impl Edit<'_> {
 
         kubeconfig.merge(&entries);
         profile::copy_to_arguments(kubeconfig, &[pins.url.as_str()].into());
+
+        let user = kubeconfig.user(&names.user);
         Ok(Applied {
+            warning: user.and_then(|user| User::other_credentials_warning(user, &names.context)),
             context: names.context,
             entries,
             old_user,

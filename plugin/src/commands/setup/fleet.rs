@@ -114,6 +114,9 @@ impl FleetSetup<'_> {
             Ok((plan, files))
         };
         let (plan, files) = edit(kubeconfig)?;
+        for warning in &plan.warnings {
+            self.system.ui.say(&format!("kubectl-gatepass: {warning}"));
+        }
 
         let paths: Vec<_> = files.iter().flat_map(YamlFile::paths_to_write).collect();
         let mut report = SetupReport {

@@ -111,6 +111,22 @@ fn kubelogin_config() -> Value {
 }
 
 #[tokio::test]
+async fn warns_about_another_credential_and_keeps_it() {
+    let (issuer, command) = issuer_and_args(2, |_| {});
+    let machine = Machine::new(&issuer);
+    machine.setup(&command).await.unwrap();
+    let mut config = machine.read("config");
+    config["users"][0]["user"]["token"] = "old".into();
+    machine.write("config", &config);
+
+    machine.setup(&command).await.unwrap();
+
+    let output = machine.home.ui.output();
+    assert_eq!(output.matches("remove `token`").count(), 1, "{output}");
+    assert_eq!(machine.read("config"), config);
+}
+
+#[tokio::test]
 async fn writes_one_entry_idempotently() {
     let (issuer, command) = issuer_and_args(2, |_| {});
     let machine = Machine::new(&issuer);

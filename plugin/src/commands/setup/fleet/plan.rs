@@ -18,6 +18,7 @@ use crate::commands::setup::entries::{Names, entries};
 use crate::commands::setup::kubeconfig::{Kubeconfig, List, is_user_entry_for_issuer, merge};
 use crate::commands::setup::profile;
 use crate::fleet::membership::labels;
+use crate::kubernetes::kubeconfig::User;
 
 /// An issuer's discovery response, and the settings derived from it.
 pub(super) struct ContactedIssuer {
@@ -33,6 +34,8 @@ pub(super) struct ContactedIssuer {
 pub(super) struct Plan {
     pub(super) rows: Vec<PlanRow>,
     pub(super) issuers: Vec<NewIssuer>,
+    /// Why kubectl would not run the plugin in some contexts, even after the changes.
+    pub(super) warnings: Vec<String>,
     /// Kubeconfigs to merge into the user's.
     updates: Vec<Value>,
     removals: Vec<(List, String)>,
@@ -190,7 +193,9 @@ impl<'a> Planner<'a> {
         });
         let names = existing_names.unwrap_or_else(|| self.ownership.reserve(&entry.name));
         let user = self.ownership.settings(List::Users, &names.user);
+        let warning = User::other_credentials_warning(user, &names.context);
         let mut update = entries_for(&names, user);
+        self.plan.warnings.extend(warning);
         self.ownership.add_extension(&mut update, entry, &names);
         // Keep the user entry if the user has customized its command, for example with
         // `--credential`.

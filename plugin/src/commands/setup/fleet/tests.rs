@@ -200,6 +200,20 @@ async fn hash_must_agree_with_ca_in_settings() {
 }
 
 #[tokio::test]
+async fn warns_about_another_credential_and_keeps_it() {
+    let (machine, a) = (Machine::new(), issuer("a"));
+    machine.setup(&[entry("a", &a)], &[]).await;
+    machine.edit_kubeconfig(|config| config["users"][0]["user"]["token"] = "old".into());
+
+    let run = machine.setup(&[entry("a", &a)], &[]).await;
+
+    let output = machine.home.ui.output();
+    assert!(output.contains("remove `token`"), "{output}");
+    assert_eq!(run.exit_code, 0);
+    assert_eq!(machine.kubeconfig()["users"][0]["user"]["token"], "old");
+}
+
+#[tokio::test]
 async fn prompts_once_and_skips_failed_clusters() {
     let (machine, a, b) = (Machine::new(), issuer("a"), issuer("b"));
     let mut unreachable = entry("down", &a);
