@@ -11,4 +11,5 @@ mod offline;
 mod outage;
 mod prompts;
 mod runbook;
+mod several_kits;
 mod sole_administrator;

@@ -4,7 +4,7 @@
 //! share. The proof has one limit: an attacker with a quorum of key shares can derive all other key
 //! shares, and can then forge any holder's approval.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use gatepass_break_glass::certificate::USER_PREFIX;
@@ -96,6 +96,22 @@ pub fn last_drills(log: &str, kit: &Kit) -> BTreeMap<Name, OffsetDateTime> {
     drill_times
 }
 
+/// Returns the names under which the log's owner has requested or approved with this kit.
+pub fn own_names(log: &str, kit: &Kit) -> BTreeSet<Name> {
+    let own_name = |entry: Entry| {
+        let (name, request) = match &entry.event {
+            Event::Asked(request) => (&request.terms().by, request),
+            Event::Signed {
+                holder, request, ..
+            } => (holder, request),
+            _ => return None,
+        };
+        (request.terms().kit == kit.hash()).then(|| name.clone())
+    };
+
+    parse_entries(log).flatten().filter_map(own_name).collect()
+}
+
 /// A chronological report of one or more logs.
 #[derive(Debug, Default)]
 pub struct Report {
@@ -119,7 +135,7 @@ impl Report {
                     continue;
                 }
             };
-            let description = describe_event(&entry.event);
+            let description = describe_event(&entry.event, kits);
             let verdict = match entry.verify(kits) {
                 Verdict::None => String::new(),
                 Verdict::SignedBy(holders) => {
@@ -161,13 +177,17 @@ impl fmt::Display for Report {
     }
 }
 
-fn describe_event(event: &Event) -> String {
+fn describe_event(event: &Event, kits: &[Kit]) -> String {
     match event {
         Event::Made { kit, cluster } => {
+            // The log has only the hash, but users know the CA ID from the kit's file name.
+            let stored = kits.iter().find(|stored| stored.hash() == *kit);
+            let ca_id = stored.map(|stored| format!("CA ID {}, ", stored.ca_id()));
             format!(
-                "kit {:.8} was created for {}",
-                kit.to_string(),
-                Escaped::new(cluster)
+                "a kit was created for {} ({}kit hash {:.8})",
+                Escaped::new(cluster),
+                ca_id.unwrap_or_default(),
+                kit.to_string()
             )
         }
         Event::Asked(request) => format!("requested {}", describe_request(request)),

@@ -16,7 +16,7 @@ use gatepass_client::error::CommandError;
 use gatepass_client::os::paths::PathsError;
 use gatepass_client::text::escape;
 
-pub const OPEN_COMMAND: &str = "kubectl gatepass break-glass open --reason 'IdP down, ticket 4711'";
+pub const OPEN_COMMAND: &str = "kubectl gatepass break-glass open --reason 'YOUR REASON'";
 
 #[derive(Debug, thiserror::Error)]
 pub enum BreakGlassError {

@@ -23,6 +23,8 @@ pub struct KitHealth {
     pub kit: Result<Kit, String>,
     /// Each holder's latest verified drill, according to the local log.
     pub drills: BTreeMap<Name, OffsetDateTime>,
+    /// The names under which the user has taken part in ceremonies, according to the local log.
+    own_names: BTreeSet<Name>,
     /// Empty if no server was probed.
     pub readiness: Readiness,
 }
@@ -82,6 +84,10 @@ pub fn check_offline(paths: &Paths) -> Result<Vec<KitHealth>, BreakGlassError> {
             .as_ref()
             .map(|kit| log::last_drills(&log, kit))
             .unwrap_or_default(),
+        own_names: kit
+            .as_ref()
+            .map(|kit| log::own_names(&log, kit))
+            .unwrap_or_default(),
         path,
         kit: kit.map_err(|error| error.to_string()),
         readiness: Readiness::default(),
@@ -106,14 +112,48 @@ impl KitHealth {
         [self.drill_reminders(now), self.problems(now)].concat()
     }
 
-    /// Leaves out the reminders of drills unless this machine remembers a share. Other users take
-    /// no part in drills, so their log would never record one.
+    /// Reminds a holder only of their own drill, and other users of none. The local log lacks the
+    /// drills of everyone else.
     pub fn findings_for_user(&self, paths: &Paths, now: OffsetDateTime) -> Vec<Finding> {
-        let has_share = |kit| KitStore::new(paths).share_files(kit).is_some();
-        if self.kit.as_ref().is_ok_and(has_share) {
-            return self.findings(now);
+        let reminder = self.own_drill_reminder(paths, now);
+        reminder.into_iter().chain(self.problems(now)).collect()
+    }
+
+    fn own_drill_reminder(&self, paths: &Paths, now: OffsetDateTime) -> Option<Finding> {
+        let kit = self.kit.as_ref().ok()?;
+        let is_holder = KitStore::new(paths).share_files(kit).is_some();
+        let has_drilled = self
+            .own_names
+            .iter()
+            .any(|name| self.has_recent_drill(name, now));
+        if !is_holder || has_drilled {
+            return None;
         }
-        self.problems(now)
+
+        let message = format!(
+            "according to this machine's log, you have not taken part in a drill in the last {} \
+             days",
+            MAX_DRILL_AGE.whole_days()
+        );
+        let remedy = self.drill_command(kit);
+        Some(Finding::about(kit, Severity::Warning, &message, &remedy))
+    }
+
+    /// A drill dated far in the future does not count: the requester chooses the time, and could
+    /// suppress the warning for years.
+    fn has_recent_drill(&self, holder: &Name, now: OffsetDateTime) -> bool {
+        let last_drill = self.drills.get(holder);
+        last_drill.is_some_and(|last| (now - *last).abs() < MAX_DRILL_AGE)
+    }
+
+    fn drill_command(&self, kit: &Kit) -> String {
+        let kit_arg = argument(&self.path.to_string_lossy(), "KIT");
+        let selection = if kit.payload().fleet {
+            " --all-contexts"
+        } else {
+            ""
+        };
+        format!("kubectl gatepass break-glass drill --kit {kit_arg}{selection}")
     }
 
     fn drill_reminders(&self, now: OffsetDateTime) -> Vec<Finding> {
@@ -121,28 +161,14 @@ impl KitHealth {
             return Vec::new();
         };
 
-        // A drill dated far in the future does not count: the requester chooses the time, and could
-        // suppress the warning for years.
-        let has_recent_drill = |name: &Name| {
-            self.drills
-                .get(name)
-                .is_some_and(|last| (now - *last).abs() < MAX_DRILL_AGE)
-        };
         let due_holders = kit
             .holders()
             .map(|(_, name)| name)
-            .filter(|name| !has_recent_drill(name));
+            .filter(|name| !self.has_recent_drill(name, now));
         let (overdue, untested): (Vec<_>, Vec<_>) =
             due_holders.partition(|name| self.drills.contains_key(name));
 
-        let kit_arg = argument(&self.path.to_string_lossy(), "KIT");
-        let selection = if kit.payload().fleet {
-            " --all-contexts"
-        } else {
-            ""
-        };
-        let remedy = format!("kubectl gatepass break-glass drill --kit {kit_arg}{selection}");
-
+        let remedy = self.drill_command(kit);
         let mut findings = Vec::new();
         let overdue_period = format!("for {} days", MAX_DRILL_AGE.whole_days());
         for (holders, period) in [(untested, "yet"), (overdue, &overdue_period)] {
@@ -198,10 +224,12 @@ pub(crate) mod tests {
     use gatepass_break_glass::kit::{Holder, Server};
     use gatepass_ceremony::encryption::parse_recipients;
     use gatepass_ceremony::keygen::{KitSpec, generate};
+    use gatepass_client::testing::fake_home::{FakeHome, UNREACHABLE_URL};
     use rand_core::OsRng;
     use time::macros::datetime;
 
     use super::*;
+    use crate::break_glass::shares::share_files;
 
     pub(crate) const NOW: OffsetDateTime = datetime!(2026-11-22 00:00:00 UTC);
 
@@ -210,12 +238,16 @@ pub(crate) mod tests {
     }
 
     pub(crate) fn kit() -> Kit {
+        kit_for("https://server", None)
+    }
+
+    pub(crate) fn kit_for(url: &str, issuer: Option<&str>) -> Kit {
         let spec = KitSpec {
             cluster: "prod".into(),
             server: Some(Server {
-                url: "https://server".into(),
+                url: url.into(),
                 ca: "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n".into(),
-                issuer: None,
+                issuer: issuer.map(Into::into),
             }),
             created: NOW,
             threshold: 2,
@@ -235,6 +267,7 @@ pub(crate) mod tests {
             path: PathBuf::new(),
             kit: Ok(kit()),
             drills: ["alice", "bob"].map(|holder| (name(holder), NOW)).into(),
+            own_names: BTreeSet::new(),
             readiness: Readiness::default(),
         };
         let findings = |health: &KitHealth, days| {
@@ -281,5 +314,23 @@ pub(crate) mod tests {
                 "a break-glass kit cannot be used: changed".into()
             )]
         );
+    }
+
+    #[test]
+    fn reminds_holder_when_their_own_drill_is_due() {
+        let home = FakeHome::new(UNREACHABLE_URL, true);
+        let share = share_files("alice.share".into(), &[]);
+        let kits = KitStore::new(&home.paths);
+        kits.save_share_files(&kit(), &share).unwrap();
+        let mut health = check_offline(&home.paths).unwrap().remove(0);
+        health.own_names = [name("alice")].into();
+
+        for (holder, days_ago, reminders) in [("alice", 179, 0), ("alice", 180, 1), ("bob", 0, 1)] {
+            health.drills = [(name(holder), NOW - Duration::days(days_ago))].into();
+
+            let findings = health.findings_for_user(&home.paths, NOW);
+
+            assert_eq!(findings.len(), reminders, "{holder}: {findings:?}");
+        }
     }
 }

@@ -5,8 +5,10 @@ use std::{fs, io};
 
 use gatepass_break_glass::kit::{Hash, Kit};
 use gatepass_break_glass::request::format_time;
+use gatepass_client::config::trusted_issuers::TrustedIssuersFile;
 use gatepass_client::os::paths::{Paths, create_private_dir};
-use gatepass_client::text::escape;
+use gatepass_client::text::escape::{self, Escaped};
+use gatepass_client::text::server::same_url;
 use serde::{Deserialize, Serialize};
 
 use super::error::BreakGlassError;
@@ -16,6 +18,7 @@ use super::terminal::CeremonyTerminal;
 /// The kit directory. Kits are public files and are verified on every read.
 pub struct KitStore {
     dir: PathBuf,
+    trusted_issuers: TrustedIssuersFile,
 }
 
 /// The path of a stored kit, and the result of reading it.
@@ -34,6 +37,7 @@ impl KitStore {
     pub fn new(paths: &Paths) -> Self {
         Self {
             dir: paths.kit_dir(),
+            trusted_issuers: TrustedIssuersFile::new(paths.state_dir()),
         }
     }
 
@@ -72,15 +76,7 @@ impl KitStore {
         if kits.len() > 1 {
             terminal.say("Several kits are stored on this machine:");
             for (kit, number) in kits.iter().zip(1..) {
-                let payload = kit.payload();
-                let scope = kit.server().map_or("fleet", |server| &server.url);
-                let description = format!(
-                    "{} ({scope}), created {} UTC, CA ID {}",
-                    payload.cluster,
-                    format_time(payload.created),
-                    kit.ca_id()
-                );
-                terminal.print_table(&[(&format!("{number}"), description)]);
+                terminal.print_table(&[(&format!("{number}"), self.describe(kit))]);
             }
         }
         while kits.len() > 1 {
@@ -92,6 +88,53 @@ impl KitStore {
             }
         }
         kits.pop().ok_or(last_error)
+    }
+
+    /// One line that tells a kit from others, including the server that must be up to use it.
+    pub fn describe(&self, kit: &Kit) -> String {
+        let route = match (kit.server(), self.issuer_of(kit)) {
+            (None, _) => "fleet, through the gateways".to_owned(),
+            (Some(server), Some(issuer)) if same_url(issuer, &server.url) => {
+                format!("through the gateway {}", server.url)
+            }
+            (Some(server), Some(_)) => {
+                format!("at the API server or second load balancer {}", server.url)
+            }
+            (Some(server), None) => format!("at the server {}", server.url),
+        };
+
+        format!(
+            "{} ({}), created {} UTC, CA ID {}",
+            Escaped(&kit.payload().cluster),
+            Escaped(route),
+            format_time(kit.payload().created),
+            kit.ca_id()
+        )
+    }
+
+    /// The other stored kits, except those that are known to be for another cluster.
+    pub fn alternatives_to(&self, kit: &Kit) -> Vec<Kit> {
+        let issuer = self.issuer_of(kit);
+        let may_share_cluster = |other: &Kit| {
+            let issuers = issuer.zip(self.issuer_of(other));
+            issuers.is_none_or(|(own, other)| same_url(own, other))
+        };
+
+        let mut kits = self.usable().unwrap_or_default();
+        kits.retain(|other| other.hash() != kit.hash() && may_share_cluster(other));
+        kits
+    }
+
+    /// A kit for a gateway has the issuer's URL only as its server.
+    fn issuer_of<'k>(&self, kit: &'k Kit) -> Option<&'k str> {
+        let server = kit.server()?;
+        server.issuer.as_deref().or_else(|| {
+            let issuers = self.trusted_issuers.all().ok()?;
+            let is_gateway = issuers
+                .iter()
+                .any(|issuer| same_url(&issuer.url, &server.url));
+            is_gateway.then_some(server.url.as_str())
+        })
     }
 
     /// All stored kits, including invalid ones.
@@ -201,15 +244,58 @@ pub fn file_name(kit: &Kit, extension: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::health::tests::kit;
+    use gatepass_client::testing::fake_home::FakeHome;
+
+    use super::super::health::tests::{kit, kit_for};
     use super::*;
+
+    const GATEWAY: &str = "https://gateway.test";
+    const API_SERVER: &str = "https://api.test";
+
+    fn empty_store() -> (FakeHome, KitStore) {
+        let home = FakeHome::new(GATEWAY, true);
+        home.trust(|_| {});
+        let kits = KitStore::new(&home.paths);
+        (home, kits)
+    }
+
+    #[test]
+    fn describes_the_route_of_each_kit() {
+        let (_home, kits) = empty_store();
+
+        for (url, issuer, route) in [
+            (GATEWAY, None, "through the gateway"),
+            (
+                API_SERVER,
+                Some(GATEWAY),
+                "at the API server or second load balancer",
+            ),
+            (API_SERVER, None, "at the server"),
+        ] {
+            let text = kits.describe(&kit_for(url, issuer));
+            assert!(text.contains(&format!("({route} {url})")), "{text}");
+        }
+    }
+
+    #[test]
+    fn alternatives_leave_out_other_clusters() {
+        let (_home, kits) = empty_store();
+        let selected = kit_for(GATEWAY, None);
+        let direct = kit_for(API_SERVER, Some(GATEWAY));
+        let unrelated = kit_for("https://api.other.test", Some("https://other.test"));
+        for kit in [&selected, &direct, &unrelated] {
+            kits.save(kit).unwrap();
+        }
+
+        let alternatives = kits.alternatives_to(&selected);
+
+        let hashes: Vec<_> = alternatives.iter().map(Kit::hash).collect();
+        assert_eq!(hashes, [direct.hash()]);
+    }
 
     #[test]
     fn does_not_overwrite_different_kit() {
-        let dir = tempfile::tempdir().unwrap();
-        let kits = KitStore {
-            dir: dir.path().join("kits"),
-        };
+        let (_home, kits) = empty_store();
         let (kit_to_save, existing) = (kit(), kit());
         let path = kits.save(&kit_to_save).unwrap();
         assert_eq!(
@@ -225,10 +311,7 @@ mod tests {
 
     #[test]
     fn stores_absolute_share_paths() {
-        let dir = tempfile::tempdir().unwrap();
-        let kits = KitStore {
-            dir: dir.path().join("kits"),
-        };
+        let (_home, kits) = empty_store();
         let kit = kit();
         let files = |share: PathBuf, key: PathBuf| ShareFiles {
             share,
@@ -243,10 +326,7 @@ mod tests {
 
     #[test]
     fn prompts_when_several_kits_are_stored() {
-        let dir = tempfile::tempdir().unwrap();
-        let kits = KitStore {
-            dir: dir.path().join("kits"),
-        };
+        let (_home, kits) = empty_store();
         let two_kits = [kit(), kit()];
         for kit in &two_kits {
             kits.save(kit).unwrap();

@@ -216,7 +216,7 @@ async fn run_checks(
 
     let emergency_sessions = EmergencySessionStore::new(paths).list(now);
     results.extend(match &kit_statuses {
-        Ok(kit_statuses) => break_glass::check(kit_statuses, &emergency_sessions, now),
+        Ok(kit_statuses) => break_glass::check(kit_statuses, &emergency_sessions, paths, now),
         Err(error) => vec![CheckResult::failed(
             "break-glass",
             error.to_string(),

@@ -126,6 +126,23 @@ fn drill_verifies_shares_without_granting_access() {
 }
 
 #[test]
+fn holders_are_not_reminded_of_the_drills_of_others() {
+    let quorum = Quorum::new(&DIRS.dir("reminders"));
+    let drill = quorum.run_ceremony(&["drill"]);
+    drill.expect_refused(&["signing succeeded", "would not grant access"]);
+
+    for holder in ["alice", "bob"].map(|name| quorum.participant(name)) {
+        for command in ["status", "doctor"] {
+            let output = holder.machine.gatepass(&[command]).stdout;
+            assert!(!output.contains("in a drill"), "{output}");
+        }
+
+        let output = holder.run(&["status"]).stdout;
+        assert!(output.contains("in a drill"), "{output}");
+    }
+}
+
+#[test]
 fn emergency_session_is_audited_after_issuer_outage() {
     let mut world = World::with_webhooks(&DIRS, "alert", |_| {});
     let cluster = &world.cluster;

@@ -198,9 +198,7 @@ fn runbook_works_with_remote_holders() {
         let output = terminal
             .wait_for("Type the six words (four letters of each are enough), or `no` to decline:");
         assert!(
-            output.contains("IdP down, ticket 4711")
-                && output.contains("dave")
-                && !output.contains(&words),
+            output.contains("YOUR REASON") && output.contains("dave") && !output.contains(&words),
             "{output}"
         );
         terminal.type_line(&words);

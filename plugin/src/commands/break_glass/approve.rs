@@ -4,7 +4,7 @@ use std::io::Write;
 
 use gatepass_break_glass::event::Event;
 use gatepass_break_glass::kit::Kit;
-use gatepass_break_glass::request::{Request, Signers, format_time};
+use gatepass_break_glass::request::{Request, RequestError, Signers, format_time};
 use gatepass_ceremony::approver::{
     Approval, HolderResponse, PendingApproval, RoundTwo, approve_request,
 };
@@ -143,6 +143,12 @@ fn read_request<'k>(
                 ctx.terminal.say(&format!(
                     "The request was rejected: {error}\nNothing was signed."
                 ));
+                if matches!(error, RequestError::KitMismatch { .. }) {
+                    ctx.terminal.say(
+                        "If you have received a new share file, press Ctrl-C and run: kubectl \
+                         gatepass break-glass approve --share NEW-FILE",
+                    );
+                }
             }
         }
     }

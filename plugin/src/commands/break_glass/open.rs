@@ -66,6 +66,7 @@ pub(super) fn open(
     let (targets, offset) = probe(&kit, &kit_arg, &selection, timeout, ctx)?;
     let issuers = targets.issuers()?;
     outcomes::print_probes(&targets, ctx);
+    outcomes::suggest_other_kits(&targets, ctx);
     let question =
         "The certificate would not grant access now: no route is ready. Ask the quorum anyway?";
     if targets.is_blocked() && !terminal.prompt_yes_no(question)? {
@@ -266,7 +267,7 @@ fn parse_reason(input: &str) -> Result<Reason, BreakGlassError> {
     let words: Vec<_> = input.split(' ').filter(|word| !word.is_empty()).collect();
     if words.is_empty() {
         Err(BreakGlassError::Usage(
-            "--reason is empty: give a reason, such as 'IdP down, ticket 4711'".into(),
+            "--reason is empty: tell the holders why you need access".into(),
         ))
     } else {
         Ok(Reason::try_from(words.join(" "))?)

@@ -10,6 +10,7 @@ use super::BreakGlassContext;
 use super::rbac::BindingCheck;
 use crate::break_glass::error::BreakGlassError;
 use crate::break_glass::evidence::{Evidence, RequestError};
+use crate::break_glass::kits::KitStore;
 use crate::break_glass::kubeconfig_entry;
 use crate::break_glass::route::{Acceptance, Obstacle};
 use crate::credential::invocation::Services;
@@ -26,6 +27,23 @@ pub(super) fn print_probes(targets: &KitTargets<'_>, ctx: &BreakGlassContext<'_>
     let outcomes: Vec<_> = targets.all.iter().map(probe_outcome).collect();
     ctx.terminal.say("Routes:");
     print(targets, &outcomes, ctx);
+}
+
+/// Names the other stored kits if no route accepts this one.
+pub(super) fn suggest_other_kits(targets: &KitTargets<'_>, ctx: &BreakGlassContext<'_>) {
+    if targets.all.iter().any(KitTarget::accepts) {
+        return;
+    }
+
+    let kits = KitStore::new(ctx.paths);
+    for kit in kits.alternatives_to(targets.kit) {
+        ctx.terminal.say(&format!(
+            "Another kit on this machine may work: {}\n  to try it, repeat the command with: \
+             --kit {}",
+            kits.describe(&kit),
+            kits.argument(kit.hash())
+        ));
+    }
 }
 
 fn probe_outcome(target: &KitTarget<'_>) -> RouteOutcome {

@@ -34,8 +34,8 @@ pub(super) fn render(kit: &Kit, now: OffsetDateTime) -> String {
          file\n{holders}\nIF YOU NEED ACCESS\n\
          1. Call {threshold} of the holders, or one fewer if you are a holder yourself.\n\
          2. Run this with your own reason. If your name in this list differs from\n\x20  your OS \
-         account name, add --as NAME:\n\x20  $ kubectl gatepass break-glass open --reason \"IdP \
-         down, ticket 4711\"\n{selection}\n\
+         account name, add --as NAME:\n\x20  $ kubectl gatepass break-glass open --reason \"YOUR \
+         REASON\"\n{selection}\n\
          3. The command prompts for share files: yours and those of holders who are with\n\x20  \
          you. Enter each path and its key or passphrase, then an empty line.\n\
          4. If more holders are needed, the command prints a REQUEST. Paste it into a\n\x20  chat, \

@@ -1,5 +1,6 @@
 //! Checks that the stored break-glass kits are usable, and reports open emergency sessions.
 
+use gatepass_client::os::paths::Paths;
 use gatepass_client::text::escape::Escaped;
 use time::OffsetDateTime;
 
@@ -13,6 +14,7 @@ const CHECK: &str = "break-glass";
 pub(super) fn check(
     kit_statuses: &[KitHealth],
     sessions: &EmergencySessions,
+    paths: &Paths,
     now: OffsetDateTime,
 ) -> Vec<CheckResult> {
     let mut results = Vec::new();
@@ -33,7 +35,7 @@ pub(super) fn check(
     }
 
     for health in kit_statuses {
-        let findings = health.findings(now);
+        let findings = health.findings_for_user(paths, now);
         if let Ok(kit) = &health.kit {
             match health.readiness.missing_context.clone() {
                 Some(problem) => {

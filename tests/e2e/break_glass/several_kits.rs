@@ -1,0 +1,49 @@
+//! A team that has added or replaced a kit can tell its kits apart.
+
+use harness::break_glass::participant::{KeyKind, Participant};
+use harness::break_glass::quorum::{OPEN_ARGS, Quorum, install_kit, path_arg};
+use harness::system::test_dirs::TestDirs;
+
+static DIRS: TestDirs = TestDirs::new("several_kits");
+
+#[test]
+fn open_names_the_other_kit_if_no_route_is_ready() {
+    let dir = DIRS.dir("open");
+    let [old, new] = ["old", "new"].map(|name| Quorum::new(&dir.join(name)));
+    install_kit(old.participant("alice"), &new.file);
+    let old_kit = format!("--kit={}", path_arg(&old.file));
+
+    let args = [&OPEN_ARGS[..], &[old_kit.as_str()]].concat();
+    let open = old.participant("alice").run(&args);
+
+    let new_kit = format!("prod-{}.kit", new.kit().ca_id());
+    open.expect_refused(&["Another kit on this machine", &new_kit, "the input ended"]);
+}
+
+#[test]
+fn approve_with_a_replaced_share_asks_for_the_new_one() {
+    let dir = DIRS.dir("approve");
+    let [old, new] = ["old", "new"].map(|name| Quorum::new(&dir.join(name)));
+    let mut requester = new.start_with_share("alice", &["drill"]);
+
+    let mut approver = old.approve("bob");
+    approver.send(&requester.next_message());
+    approver.close_stdin();
+
+    let refusal = approver.finish();
+    refusal.expect_refused(&["outdated or forged", "approve --share NEW-FILE"]);
+}
+
+#[test]
+fn report_labels_both_identifiers_of_a_kit() {
+    let dir = DIRS.dir("report");
+    let [alice, bob] = ["alice", "bob"].map(|name| Participant::new(&dir, name, KeyKind::X25519));
+    let quorum = Quorum::create_by_holder(alice, vec![bob], &["--fleet=acme"]);
+    let kit = quorum.kit();
+
+    let report = quorum.participant("alice").run(&["report"]).expect_ok();
+
+    let hash = kit.hash().to_string();
+    let identifiers = format!("CA ID {}, kit hash {hash:.8}", kit.ca_id());
+    assert!(report.stdout.contains(&identifiers), "{report:?}");
+}
