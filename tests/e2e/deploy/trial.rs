@@ -5,7 +5,7 @@ use std::os::unix::fs::chown;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use harness::idp::Keycloak;
+use harness::idp::{Idp, Keycloak, Provider};
 use harness::kubernetes::cluster::Cluster;
 use harness::system::panics::CheckedOutput as _;
 use harness::system::paths::{asset, binary, control_plane, node_program, program, root};
@@ -32,6 +32,12 @@ fn step(text: &str) -> String {
 
 fn start_command(idp: &str) -> String {
     step(START).replace("https://idp.example.com", idp)
+}
+
+/// The commands for the second terminal: `export`, `setup` and `get pods`.
+fn printed_commands(output: &str) -> [&str; 3] {
+    let commands = output.lines().filter(|line| line.starts_with("  "));
+    Vec::from_iter(commands).try_into().expect(output)
 }
 
 /// A user whose home directory is also the repository's root. It has copies of the programs,
@@ -95,9 +101,9 @@ impl User {
         self.expect(false, commands)
     }
 
-    fn install_browser(&self, keycloak: &Keycloak) {
+    fn install_browser(&self, idp: &Provider) {
         self.receive(asset("idp/browser-http.py"), "bin/browser");
-        self.receive(keycloak.ca_file.clone(), "idp-ca.crt");
+        self.receive(idp.ca_file.clone(), "idp-ca.crt");
 
         let ca = self.home.path().join("idp-ca.crt");
         let settings = json!({"browserCommand": ["browser", "--ca", ca]});
@@ -108,12 +114,27 @@ impl User {
     fn start_without_provider(&self) {
         let output = self.is_refused(&start_command(UNREACHABLE_IDP));
         assert!(output.contains("FAILED   identity provider"), "{output}");
+        assert!(output.contains("--idp and --idp-ca"), "{output}");
+        assert!(!output.contains("gatepass setup"), "{output}");
     }
 
     #[track_caller]
     fn is_stopped_by_installation(&self, commands: &str) {
         let output = self.is_refused(commands);
         assert!(output.contains("has another installation"), "{output}");
+    }
+
+    fn start_and_log_in(&self, idp: &Provider) {
+        self.install_browser(idp);
+        let output = self.run(&format!(
+            "{} --idp-ca idp-ca.crt --client-setting 'parameters: {{prompt: consent}}'",
+            start_command(&idp.issuer)
+        ));
+
+        let [export, setup, _] = printed_commands(&output);
+        self.run(&format!(
+            "{export} && {setup} --yes && kubectl gatepass login"
+        ));
     }
 
     fn running_issuers(&self) -> usize {
@@ -164,11 +185,9 @@ fn trial_logs_in_and_removes_itself() {
     let _health_port = TcpListener::bind("127.0.0.1:8081");
     let start = start_command(&keycloak.issuer) + " --idp-ca idp-ca.crt";
 
-    let output = alice.is_refused(&start.replace("--groups-claim groups", ""));
-    assert!(output.contains("Usage:"), "{output}");
-
     let output = alice.is_refused(&start.replace("--client-id gatepass", "--client-id gatepas"));
     assert!(output.contains("FAILED   login with client ID"), "{output}");
+    assert!(output.contains("option is --client-id"), "{output}");
     assert!(!output.contains("gatepass setup"), "{output}");
 
     let output = alice.run(&format!(
@@ -177,13 +196,7 @@ fn trial_logs_in_and_removes_itself() {
     assert_eq!(alice.running_issuers(), 1);
     alice.run("grep '^      scopes:' gatepass-trial/issuer/issuer.yaml");
 
-    let lines: Vec<_> = output
-        .lines()
-        .filter(|line| line.starts_with("  "))
-        .collect();
-    let [export, setup, get_pods, ..] = lines[..] else {
-        panic!("{output}");
-    };
+    let [export, setup, get_pods] = printed_commands(&output);
     let output = alice.run(&format!(
         "set -eo pipefail\n{export}\n{setup} --yes\n{get_pods}\n{}",
         step("openssl x509")
@@ -228,7 +241,11 @@ fn trial_leaves_an_installation_alone() {
     let start = start_command(UNREACHABLE_IDP);
 
     alice.is_stopped_by_installation(&start);
-    alice.is_refused(&step(REMOVE));
+    assert!(
+        alice
+            .is_refused(&step(REMOVE))
+            .contains("there is no trial")
+    );
     assert!(!alice.has_trial());
 
     let test_cluster = Cluster::start(&dir.join("test"));
@@ -274,8 +291,127 @@ fn trial_can_be_removed_after_its_cluster() {
     drop(cluster);
 
     assert!(alice.is_refused(&step(REMOVE)).contains("remove --local"));
-    alice.run("deploy/trial remove --local");
+    let output = alice.run("deploy/trial remove --local");
 
+    assert_eq!(output.trim(), "Removed the trial.");
     assert_eq!(alice.running_issuers(), 0);
     assert!(!alice.has_trial());
+}
+
+#[test]
+#[ignore = "extended: needs root"]
+fn refused_trial_changes_nothing() {
+    let cluster = Cluster::start(&DIRS.dir("refused"));
+    let alice = User::administering(&cluster);
+    let start = start_command(UNREACHABLE_IDP);
+    let assert_refused = |commands: &str, reason: &str| {
+        let output = alice.is_refused(commands);
+        assert!(output.contains(reason), "{commands}\n{output}");
+    };
+
+    for option in ["--group", "--idp", "--client-id", "--groups-claim"] {
+        assert_refused(&format!("{start} {option}="), "Usage: deploy/trial");
+    }
+
+    alice.run("chmod -x target/debug/gatepass-issuer");
+    assert_refused(&start, "make demo");
+    alice.run("chmod +x target/debug/gatepass-issuer");
+
+    // A directory of that name belongs to the user.
+    alice.run("mkdir gatepass-trial");
+    assert_refused(&start, "The trial needs to create");
+    assert_refused("deploy/trial remove --local", "there is no trial");
+    alice.run("rmdir gatepass-trial");
+    assert_eq!(gatepass_objects(&cluster), [""; 0]);
+
+    // An installation uses another namespace.
+    alice.run("kubectl create clusterrole gatepass-issuer --verb=get --resource=pods");
+    alice.is_stopped_by_installation(&start);
+}
+
+#[test]
+#[ignore = "extended: needs the controller manager and root"]
+fn trial_can_be_removed_without_its_provider() {
+    let dir = DIRS.dir("stopped-provider");
+    let cluster = Cluster::start(&dir.join("cluster"));
+    let _controllers = start_controllers(&cluster, &dir);
+    let idp = Idp::start(&dir.join("idp"));
+    let alice = User::administering(&cluster);
+    alice.start_and_log_in(&idp);
+    drop(idp);
+
+    let url = alice.run("cat gatepass-trial/url");
+    for (name, server) in [("trial", url.trim()), ("other", "https://localhost:1")] {
+        let kit = fakes::quorum::Quorum::new(server, None).kit;
+        let path = format!(".config/gatepass/break-glass/{name}.kit");
+        let file = dir.join(name);
+        std::fs::write(&file, kit.file_contents()).expect("the directory is writable");
+        alice.run("mkdir -p .config/gatepass/break-glass");
+        alice.receive(file, &path);
+    }
+
+    let output = alice.run(&step(REMOVE));
+
+    assert!(output.contains("WARNING: the logout"), "{output}");
+    assert!(output.contains("trial.kit"), "{output}");
+    assert!(!output.contains("other.kit"), "{output}");
+    assert_eq!(gatepass_objects(&cluster), [""; 0]);
+    assert!(!alice.has_trial());
+}
+
+#[test]
+#[ignore = "extended: needs root"]
+fn local_removal_leaves_the_cluster_as_it_is() {
+    let dir = DIRS.dir("local");
+    let cluster = Cluster::start(&dir.join("cluster"));
+    let idp = Idp::start(&dir.join("idp"));
+    let alice = User::administering(&cluster);
+    alice.start_and_log_in(&idp);
+    let objects = gatepass_objects(&cluster);
+
+    alice.run("deploy/trial remove --local");
+
+    assert_eq!(gatepass_objects(&cluster), objects);
+    assert_eq!(alice.run("kubectl get revocations -o name").trim(), "");
+}
+
+#[test]
+#[ignore = "extended: needs the controller manager and root"]
+fn trial_starts_again_after_a_reboot() {
+    let dir = DIRS.dir("reboot");
+    let cluster = Cluster::start(&dir.join("cluster"));
+    let _controllers = start_controllers(&cluster, &dir);
+    let alice = User::administering(&cluster);
+    alice.start_without_provider();
+    assert_eq!(alice.run("stat -c %a gatepass-trial").trim(), "700");
+
+    // The issuer is gone, and another process has its ID.
+    alice.run("kill -KILL $(cat gatepass-trial/pid)");
+    let reuse_pid = "echo $$ >gatepass-trial/pid";
+    let second_terminal = "export KUBECONFIG=$HOME/gatepass-trial/kubeconfig";
+    let start = start_command(UNREACHABLE_IDP);
+
+    let output = alice.run(&format!("{reuse_pid}; {second_terminal}; {start}; true"));
+
+    assert!(output.contains("FAILED   identity provider"), "{output}");
+    assert_eq!(alice.running_issuers(), 1);
+}
+
+#[test]
+#[ignore = "extended: needs the controller manager and root"]
+fn interrupted_removal_can_be_repeated() {
+    let dir = DIRS.dir("interrupted");
+    let cluster = Cluster::start(&dir.join("cluster"));
+    let _controllers = start_controllers(&cluster, &dir);
+    let alice = User::administering(&cluster);
+    alice.start_without_provider();
+
+    let fail_after_deletion = r#"kubectl() { command kubectl "$@" && [ "$3" != delete ]; }"#;
+    let output = alice.is_refused(&format!(
+        "{fail_after_deletion}; export -f kubectl; {REMOVE}"
+    ));
+    assert!(output.contains("not completely removed"), "{output}");
+
+    alice.run(REMOVE);
+    assert_eq!(gatepass_objects(&cluster), [""; 0]);
 }
