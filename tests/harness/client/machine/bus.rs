@@ -87,7 +87,7 @@ impl Machine {
 
         let has_owner = format!("/ {BUS}.NameHasOwner string:{KEYRING}");
         until("the keyring has stopped", || {
-            self.call(BUS, &has_owner).find("boolean false")
+            self.call(BUS, &has_owner).contains("boolean false")
         });
     }
 
@@ -97,7 +97,7 @@ impl Machine {
         let read_alias =
             "/org/freedesktop/secrets org.freedesktop.Secret.Service.ReadAlias string:default";
         until("the keyring has restarted", || {
-            self.call(KEYRING, read_alias).find("/collection/")
+            self.call(KEYRING, read_alias).contains("/collection/")
         });
     }
 
