@@ -3,7 +3,9 @@
 
 mod failure;
 
-use std::io::{self, IsTerminal as _, Write as _};
+use std::env::{split_paths, var_os};
+use std::fs::File;
+use std::io::{self, IsTerminal as _, Read as _, Write as _};
 use std::pin::pin;
 use std::process::{Output, Stdio};
 use std::time::Duration;
@@ -149,7 +151,9 @@ pub(crate) fn command(connection: &ConnectionArgs, args: &[&str]) -> Command {
 }
 
 async fn execute(kubectl: &mut Command, show: Show) -> Result<Output, KubectlError> {
-    let _pause = (show != Show::Nothing).then(progress::pause);
+    let may_use_terminal = show != Show::Nothing || is_script();
+    let _pause = may_use_terminal.then(progress::pause);
+
     let (stdin, stdout) = match show {
         Show::Everything => (Stdio::inherit(), Stdio::inherit()),
         Show::Messages => (Stdio::inherit(), Stdio::piped()),
@@ -170,6 +174,15 @@ async fn execute(kubectl: &mut Command, show: Show) -> Result<Output, KubectlErr
     wait_for_exit(child, show)
         .await
         .map_err(KubectlError::Spawn)
+}
+
+/// Whether the kubectl in PATH is a script, which may open the terminal to ask a question.
+fn is_script() -> bool {
+    let search_path = var_os("PATH").unwrap_or_default();
+    let file = split_paths(&search_path).find_map(|dir| File::open(dir.join("kubectl")).ok());
+
+    let mut start = [0; 2];
+    file.is_some_and(|mut file| file.read_exact(&mut start).is_ok()) && start == *b"#!"
 }
 
 /// Collects kubectl's output. Shows its messages as they arrive, because they may prompt for a

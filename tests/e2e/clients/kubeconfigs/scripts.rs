@@ -3,6 +3,7 @@
 use std::fs;
 
 use harness::client::machine::Machine;
+use harness::system::terminal::Terminal;
 
 use super::{NEEDS_CONTEXT, lend, lent_context, start, wrap_kubectl, write_staging_file};
 
@@ -61,6 +62,24 @@ fn lend_requires_a_context_if_the_script_selects_another_one() {
 
         lend(&alice, &[]).expect_refused(&[NEEDS_CONTEXT, "a script named kubectl started it"]);
     }
+}
+
+#[test]
+fn doctor_does_not_draw_over_the_question_of_a_script() {
+    let (_world, alice) = start("asking-script");
+    alice.configure(|config| config["log"] = "off".into());
+    wrap_kubectl(
+        &alice,
+        r#"case "$*" in
+          *prod*whoami*) printf 'Code: ' >/dev/tty; "$real" "$@"; echo accepted >/dev/tty ;;
+          *) exec "$real" "$@" ;;
+        esac"#,
+    );
+
+    let doctor = Terminal::start(alice.command("sh").args(["-c", "kubectl-gatepass doctor"]));
+
+    let output = doctor.finish().output;
+    assert!(output.contains("Code: accepted"), "{output}");
 }
 
 #[test]
