@@ -57,6 +57,22 @@ fn ctrl_c_erases_the_line_that_names_a_silent_server() {
 }
 
 #[test]
+fn ctrl_c_erases_the_line_that_names_a_pending_login() {
+    let world = World::behind_gateway(&DIRS, "pending");
+    let alice = world.machine_via_gateway("alice");
+    alice.whoami();
+    let mut login = start(&alice, "exec kubectl-gatepass login --flow=paste");
+    login.wait_for("press Enter");
+
+    let mut logout = start(&alice, "exec kubectl-gatepass logout");
+    logout.wait_for("Waiting for another command's login");
+    logout.press("\x03");
+    logout.wait_for_any(&[]);
+
+    assert!(!logout.screen().contains("Waiting"), "{}", logout.screen());
+}
+
+#[test]
 fn terminal_gets_summaries_that_a_pipe_does_not() {
     let world = World::behind_gateway(&DIRS, "summaries");
     let alice = world.machine_via_gateway("alice");

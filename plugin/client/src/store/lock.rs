@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{io, thread};
 
+use gatepass_terminal::progress;
 use tokio::sync::oneshot;
 
 use crate::keys::sha256_hex;
@@ -96,7 +97,10 @@ impl Locks {
         // The blocking call returns as soon as the lock is free, but cannot be cancelled. It runs
         // on a detached thread, so that it never delays the runtime's shutdown. If it returns after
         // the timeout, the guard has no receiver and is dropped, which releases the lock.
-        let wait = move || drop(sender.send(lock(file)));
+        let wait = move || {
+            progress::hold_signals();
+            drop(sender.send(lock(file)));
+        };
         let unusable = |source| LockError::Unusable {
             path: path.clone(),
             source,
