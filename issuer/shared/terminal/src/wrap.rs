@@ -3,13 +3,7 @@
 use unicode_width::UnicodeWidthStr as _;
 
 /// A command that is not in backticks follows a colon.
-const COMMAND_STARTS: [&str; 5] = [
-    ": kubectl ",
-    ": gatepass-issuer ",
-    ": helm ",
-    ": sudo ",
-    ": KUBECONFIG=",
-];
+const COMMAND_STARTS: [&str; 4] = [": kubectl ", ": gatepass-issuer ", ": helm ", ": sudo "];
 
 /// The start of a span that is never split, and its last character.
 const SPANS: [(&str, char); 4] = [("`", '`'), ("(`", '`'), ("\"", '"'), ("(kubectl ", ')')];
