@@ -47,6 +47,16 @@ annotations: {{- include "gatepass.stringMap" . | nindent 2 }}
 {{- end }}
 {{- end }}
 
+{{/* Takes a Service's values. Not empty if they enable the PROXY protocol on an AWS load balancer. */}}
+{{- define "gatepass.sendsProxyHeader" -}}
+{{- $annotations := .annotations | default dict }}
+{{- $protocol := get $annotations "service.beta.kubernetes.io/aws-load-balancer-proxy-protocol" | toString }}
+{{- $attributes := get $annotations "service.beta.kubernetes.io/aws-load-balancer-target-group-attributes" | toString }}
+{{- /* Without a class, the Service may get a load balancer that ignores these attributes. */}}
+{{- $hasAttribute := and (dig "enabled" true .) .loadBalancerClass (contains "proxy_protocol_v2.enabled=true" $attributes) }}
+{{- if or (eq $protocol "*") $hasAttribute }}true{{ end }}
+{{- end }}
+
 {{/* Takes the root context and the issuer's configuration, and rejects combinations that cannot work. */}}
 {{- define "gatepass.checkRoutes" -}}
 {{- $ := first . }}
@@ -131,9 +141,8 @@ annotations: {{- include "gatepass.stringMap" . | nindent 2 }}
 {{- end }}
 {{- end }}
 {{- end }}
-{{- $sendsHeader := "service.beta.kubernetes.io/aws-load-balancer-proxy-protocol" }}
 {{- range $name, $service := dict "service" $.Values.service "breakGlassService" $breakGlassService }}
-{{- if and (eq (toString (get ($service.annotations | default dict) $sendsHeader)) "*") (not $listen.proxyProtocol) }}
+{{- if and (include "gatepass.sendsProxyHeader" $service) (not $listen.proxyProtocol) }}
 {{- fail (printf "%s.annotations enables the PROXY protocol on the load balancer, but the issuer is not configured to accept it: list the load balancer's subnets in proxyProtocol.trustedProxies" $name) }}
 {{- end }}
 {{- end }}

@@ -20,8 +20,8 @@ fn ci_providers() -> Value {
     serde_saphyr::from_str(&code_blocks("docs/ci.md", "yaml")[0]).expect("YAML")
 }
 
-/// The warnings in the notes that `helm install` prints.
-fn warnings(values: &Value) -> Vec<String> {
+/// What `helm install` prints, which ends with the chart's notes.
+fn install_output(values: &Value) -> String {
     let install = ["install", "gatepass", "--dry-run=client"];
     let output = run_helm(
         &node_program("helm"),
@@ -32,10 +32,37 @@ fn warnings(values: &Value) -> Vec<String> {
     );
     let text = combined_output(&output);
     assert!(output.status.success(), "{values}: {text}");
+    text
+}
+
+/// The warnings in the notes that `helm install` prints.
+fn warnings(values: &Value) -> Vec<String> {
+    let text = install_output(values);
     let warnings = text
         .lines()
         .filter_map(|line| line.strip_prefix("WARNING: "));
     warnings.map(str::to_owned).collect()
+}
+
+#[test]
+#[ignore = "extended: needs Helm"]
+fn notes_name_the_readiness_label_of_the_load_balancer_class() {
+    let annotations = json!({"service.beta.kubernetes.io/aws-load-balancer-nlb-target-type": "ip"});
+
+    for (class, expected) in [
+        ("service.k8s.aws/nlb", vec!["elbv2.k8s.aws"]),
+        ("eks.amazonaws.com/nlb", vec!["eks.amazonaws.com"]),
+        ("", vec!["elbv2.k8s.aws", "eks.amazonaws.com"]),
+    ] {
+        let service = json!({"loadBalancerClass": class, "annotations": annotations});
+        let output = install_output(&json!({"service": service}));
+
+        let prefixes: Vec<_> = output
+            .split_whitespace()
+            .filter_map(|word| word.strip_suffix("/pod-readiness-gate-inject=enabled"))
+            .collect();
+        assert_eq!(prefixes, expected, "{class}");
+    }
 }
 
 #[test]

@@ -215,7 +215,17 @@ fn rejects_routes_that_cannot_work() {
 #[test]
 #[ignore = "extended: needs Helm"]
 fn rejects_proxy_protocol_without_valid_trusted_proxies() {
+    let attributes = "service.beta.kubernetes.io/aws-load-balancer-target-group-attributes";
+    let auto_mode = json!({
+        "loadBalancerClass": "eks.amazonaws.com/nlb",
+        "annotations": {attributes: "proxy_protocol_v2.enabled=true"},
+    });
+
     for (values, expected) in [
+        (
+            json!({"service": auto_mode}),
+            "proxyProtocol.trustedProxies",
+        ),
         (
             json!({"proxyProtocol": {"trustedProxies": ["::/0"]}}),
             "::/0",
