@@ -181,7 +181,7 @@ spec:
         {{- $service := regexFind "^[a-z0-9-]+$|^.+[.]svc([.].+)?$" $host }}
         # `check --online` must reach these hosts directly, without the proxy.
         - name: NO_PROXY
-          value: "{{ (urlParse $.Values.url).hostname }}{{ with $.Values.apiServer }},{{ (urlParse .).hostname }}{{ end }}{{ with $signer.vault }},{{ (urlParse .url).hostname }}{{ end }}{{ with $service }},{{ . }}{{ end }}"
+          value: "{{ (urlParse $.Values.url).hostname }}{{ with $.Values.apiServer }},{{ (urlParse .).hostname }}{{ end }}{{ with $signer.vault }},{{ (urlParse (.url | default $config.signer.vault.url)).hostname }}{{ end }}{{ with $service }},{{ . }}{{ end }}"
         {{- end }}
         {{- range .Values.extraEnv }}
         - {{ toJson . }}

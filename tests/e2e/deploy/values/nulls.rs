@@ -129,7 +129,10 @@ fn key_service_setting_may_be_null_only_if_config_sets_it() {
         ("vault", vault(), "version"),
         ("aws", aws, "key"),
     ] {
-        let mut values = json!({"signer": {name: signer}});
+        let mut values = json!({
+            "signer": {name: signer},
+            "idp": {"proxy": "http://proxy.example.com:3128"},
+        });
         let setting = values["signer"][name][key].take();
         expect_rejected(&values, &format!("signer.{name}.{key} has no value"));
 
