@@ -23,8 +23,8 @@
 {{- range list "tls" "service" "config" }}
 {{- include "gatepass.checkHasValue" (list . (index $.Values .)) }}
 {{- end }}
-{{- if hasKey .Values.config "listen" }}
-{{- include "gatepass.checkHasValue" (list "config.listen" .Values.config.listen) }}
+{{- range $name, $section := pick .Values.config "authentication" "listen" "signer" }}
+{{- include "gatepass.checkHasValue" (list (print "config." $name) $section) }}
 {{- end }}
 {{- end }}
 

@@ -1,8 +1,6 @@
 {{- $policy := .Values.networkPolicy | default dict }}
 {{- if dig "enabled" true $policy }}
 {{- $config := include "gatepass.config" . | fromYaml }}
-{{- include "gatepass.checkHasValue" (list "config.authentication" $config.authentication) }}
-{{- include "gatepass.checkHasValue" (list "config.signer" $config.signer) }}
 {{- $storage := ($config.recording).storage | default "" }}
 {{- $endpoint := regexFind "[?&]endpoint=[^&]+" $storage | replace "%3A" ":" | replace "%2F" "/" | splitList "endpoint=" | last }}
 {{- /* $cloud is the URL scheme of the recording bucket, such as `s3:`, if the issuer accesses it with workload identity. */}}

@@ -80,9 +80,7 @@ by the absence of MutatingAdmissionPolicy v1, which is new in 1.36. `helm templa
 {{- $constrained := and (semverCompare ">=1.36-0" .Capabilities.KubeVersion.Version) (not $isOlder) }}
 {{- if hasKey .Values "constrainedImpersonation" }}{{ $constrained = .Values.constrainedImpersonation }}{{ end }}
 {{ ternary $rules.gateway $rules.gatewayBefore136 $constrained | toYaml }}
-{{- $config := include "gatepass.config" . | fromYaml }}
-{{- include "gatepass.checkHasValue" (list "config.authentication" $config.authentication) }}
-{{- range $config.authentication.jwt }}
+{{- range (include "gatepass.config" . | fromYaml).authentication.jwt }}
 {{- range dig "claimMappings" "extra" list . }}
 - apiGroups: [authentication.k8s.io]
   resources: [{{ printf "userextras/%s" .key | quote }}]

@@ -96,7 +96,11 @@ fn null_removes_settings_that_work_without_a_value() {
 fn empty_section_of_config_is_refused_by_name() {
     for section in ["authentication", "listen", "signer"] {
         for api_server in ["", "https://api.example.com"] {
-            let values = json!({"config": {section: null}, "apiServer": api_server});
+            let values = json!({
+                "config": {section: null},
+                "apiServer": api_server,
+                "networkPolicy": {"enabled": false},
+            });
             expect_rejected(&values, &format!("config.{section} has no value"));
         }
     }
