@@ -104,12 +104,13 @@ mod tests {
     use std::fs;
 
     use super::*;
+    use crate::testing::private_tempdir;
 
     type TestFile = StateFile<BTreeSet<u8>>;
 
     #[test]
     fn resets_corrupt_file_only_on_write() {
-        let home = tempfile::tempdir().unwrap();
+        let home = private_tempdir();
         let file = TestFile::new(home.path().join("notes.json"));
         for corrupt in ["", "{", "[1,", "[1]x", "\u{0}"] {
             fs::write(&file.path, corrupt).unwrap();
@@ -126,7 +127,7 @@ mod tests {
     #[test]
     fn rejects_directory_writable_by_others() {
         use std::os::unix::fs::PermissionsExt as _;
-        let home = tempfile::tempdir().unwrap();
+        let home = private_tempdir();
         let file = TestFile::new(home.path().join("notes.json"));
         file.update(|numbers| numbers.insert(1)).unwrap();
         fs::set_permissions(home.path(), fs::Permissions::from_mode(0o777)).unwrap();

@@ -4,6 +4,7 @@ use gatepass_api::Flow;
 
 use super::*;
 use crate::testing::fixtures::{idp, info, pinned, url};
+use crate::testing::private_tempdir;
 
 fn changed_pin(change: impl Fn(&mut ClusterInfo)) -> Option<&'static str> {
     let mut current = info();
@@ -66,7 +67,7 @@ fn clamps_stored_clock_offset() {
 
 #[test]
 fn persists_trusted_issuers() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = private_tempdir();
     let file = TrustedIssuersFile::new(dir.path());
     assert_eq!(file.all().unwrap(), []);
     file.save(pinned(), &url("https://a"), None).unwrap();

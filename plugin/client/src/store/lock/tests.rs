@@ -4,6 +4,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Instant;
 
 use super::*;
+use crate::testing::private_tempdir;
 
 const SESSION: Entry<'_> = Entry::Session {
     idp: "https://idp",
@@ -13,7 +14,7 @@ const SESSION: Entry<'_> = Entry::Session {
 const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 fn temp_locks() -> (tempfile::TempDir, Locks) {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = private_tempdir();
     let locks = Locks::new(dir.path().canonicalize().unwrap());
     (dir, locks)
 }
