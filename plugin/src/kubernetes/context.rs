@@ -169,3 +169,30 @@ pub fn resolve(context: &Context, resolver: Resolver<'_>) -> Result<Target, Erro
     resolver.assume_tunnel(&mut target);
     Ok(target)
 }
+
+#[cfg(test)]
+mod tests {
+    use gatepass_client::testing::fake_home::{FakeHome, UNREACHABLE_URL};
+    use serde_json::json;
+
+    use super::*;
+    use crate::kubernetes::kubeconfig::tests::context;
+    use crate::system::tests::system_of;
+
+    #[test]
+    fn refuses_a_named_context_whose_script_hides_the_arguments() {
+        let home = FakeHome::new(UNREACHABLE_URL, false);
+        let script = json!({"command": "login.sh", "args": ["--issuer", UNREACHABLE_URL]});
+        let context = context(&json!({"server": UNREACHABLE_URL}), &script);
+        assert!(context.uses_plugin());
+        let config = Config {
+            current_context: None,
+            contexts: vec![context],
+        };
+
+        let result = Contexts::from_config(Ok(config), Some("prod"), &system_of(&home));
+
+        let error = result.err().unwrap().to_string();
+        assert!(error.contains("hides the plugin's arguments"), "{error}");
+    }
+}

@@ -2,10 +2,11 @@
 
 use std::fs;
 use std::os::unix::process::CommandExt as _;
+use std::process::Stdio;
 
 use harness::client::machine::{CommandOutput, Machine};
 use harness::system::clock::Clock;
-use harness::system::process::{until, write_atomically};
+use harness::system::process::{open_for_append, until, write_atomically};
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;
 
@@ -106,6 +107,43 @@ fn repeating_the_outer_command_does_not_restore_access_that_ended_early() {
         fs::read_to_string(home.join("result")).ok()
     });
     assert!(result.contains("whose access has ended"), "{result}");
+}
+
+#[test]
+fn repeating_the_outer_command_does_not_restore_access_after_a_logout() {
+    let (world, alice) = logged_in("logout");
+    let home = alice.dir.join("home");
+    let kubeconfig = format!("KUBECONFIG={}/kubeconfig", alice.dir.display());
+    // `lend` reports the failed renewal a moment before it withdraws its limits.
+    let agent = format!(
+        r#"[ -z "$IS_INNER" ] || exit 0
+        echo agent has started >&2; cat
+        for attempt in $(seq 20); do
+            env IS_INNER=1 '{kubeconfig}' kubectl-gatepass lend --read sh agent || break
+        done"#
+    );
+    write_atomically(&home.join("agent"), &agent);
+    let log_path = home.join("agent.log");
+    let log = || fs::read_to_string(&log_path).expect("the log exists");
+    let wait_for = |message| until(message, || log().find(message));
+
+    let clock = Clock::new(&world.dir, 0);
+    let mut outer = alice.command("kubectl-gatepass");
+    outer.args(["lend", "--read", "sh", "agent"]);
+    outer.stdin(Stdio::piped());
+    outer.stderr(open_for_append(&log_path));
+    clock.apply_to(&mut outer);
+    let mut outer = outer.spawn().expect("the plugin starts");
+    wait_for("agent has started");
+
+    alice.gatepass(&["logout"]).expect_ok();
+    alice.gatepass(&["login"]).expect_ok();
+    clock.set(400);
+    wait_for("can no longer be renewed");
+
+    // `wait` closes the agent's input, so that it continues.
+    outer.wait().expect("the plugin exits");
+    assert!(log().contains("whose access has ended"), "{}", log());
 }
 
 /// The plugin recognizes `lend` by its arguments, so `sh lend --read` can stand in for it.

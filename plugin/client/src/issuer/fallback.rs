@@ -38,6 +38,7 @@ mod tests {
     use crate::http::{Request, Trust};
     use crate::issuer::{IssuerClient, IssuerError};
     use crate::os::clock::SystemClock;
+    use crate::testing::fake_home::UNREACHABLE_URL;
     use crate::testing::fake_issuer::{FakeServer, NO_RESPONSE, fake_server, time_out_requests};
 
     fn server() -> FakeServer {
@@ -104,6 +105,20 @@ mod tests {
         let response = get(&impostor, &pinned.ca, tunnel(&load_balancer.url)).await;
 
         assert!(response.unwrap_err().is_unknown_ca());
+    }
+
+    #[tokio::test]
+    async fn reports_the_routes_error_if_nothing_connects() {
+        let load_balancer = server();
+        let issuer = FakeServer {
+            url: UNREACHABLE_URL.into(),
+            ..server()
+        };
+
+        let response = get(&issuer, &issuer.ca, tunnel(&load_balancer.url)).await;
+
+        let error = response.unwrap_err();
+        assert!(error.is_unknown_ca(), "{error}");
     }
 
     #[tokio::test]

@@ -201,3 +201,55 @@ fn is_on_stdin(env: &Environment) -> bool {
 fn is_missing(failure: &KubectlError) -> bool {
     matches!(failure, KubectlError::Spawn(error) if error.kind() == io::ErrorKind::NotFound)
 }
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use serde_json::json;
+
+    use super::*;
+
+    fn with_relative_ca(server: &str) -> String {
+        let cluster = json!({"server": server, "certificate-authority": "ca.crt"});
+        let config = json!({
+            "contexts": [{"name": "prod", "context": {"cluster": "prod"}}],
+            "clusters": [{"name": "prod", "cluster": cluster}],
+        });
+        config.to_string()
+    }
+
+    #[test]
+    fn finds_a_relative_ca_only_beside_a_file_with_the_same_server() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("config");
+        fs::write(&path, with_relative_ca("https://a")).unwrap();
+        fs::write(dir.path().join("ca.crt"), "PEM").unwrap();
+        let env = Environment::new([("KUBECONFIG".into(), path.into())]);
+        let read_ca = |server| {
+            let printed = Config::parse(&with_relative_ca(server)).unwrap();
+            let cluster = printed.with_origins(&env).contexts[0].exec_cluster();
+            cluster.map(|cluster| cluster.certificate_authority_data)
+        };
+
+        assert_eq!(read_ca("https://a").unwrap().unwrap(), "UEVN");
+
+        let error = read_ca("https://b").unwrap_err();
+        assert!(error.to_string().contains("only kubectl knows"), "{error}");
+    }
+
+    #[cfg(unix)]
+    #[test]
+    fn does_not_read_a_special_file_after_kubectl_has_failed() {
+        // Unlike a pipe, a socket cannot block this test.
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("config");
+        let _socket = std::os::unix::net::UnixListener::bind(&path).unwrap();
+        let env = Environment::new([("KUBECONFIG".into(), path.into())]);
+        let failure = KubectlError::Failed("invalid YAML".into());
+
+        let error = Config::read_after(&failure, &env).err().unwrap();
+
+        assert!(error.to_string().contains("invalid YAML"), "{error}");
+    }
+}

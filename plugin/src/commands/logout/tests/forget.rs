@@ -146,6 +146,85 @@ async fn fails_if_another_issuer_of_the_session_is_unreachable() {
     assert_eq!(home.trusted_names(), ["prod"]);
 }
 
+#[tokio::test]
+async fn fails_if_the_issuer_refuses_the_logout() {
+    let mut home = Home::new();
+    let refusal = problem(401, "login_token_invalid", "2026-11-22T00:00:00Z");
+    let issuer = fake_server(vec![refusal]);
+    let fingerprint = Some(home.session.fingerprint());
+    home.trust("trial", &issuer.url, Some(&issuer.ca), fingerprint);
+
+    let error = home.forget(&issuer.url).await.unwrap_err();
+
+    assert!(error.to_string().contains("login_token_invalid"), "{error}");
+}
+
+#[tokio::test]
+async fn revokes_a_replaced_session_of_an_earlier_client() {
+    let mut home = Home::new();
+    let issuer = fake_server(vec![(204, Value::Null)]);
+    home.trust("trial", &issuer.url, Some(&issuer.ca), None);
+
+    let now = SystemClock.now();
+    let mut session = test_session("s", now, "unused");
+    session.replaced = test_session("s", now, "used").into_replaced(vec!["id-of-trial".into()]);
+    let entry = Entry::Session {
+        idp: IDP,
+        client_id: "earlier",
+        profile: "work",
+    };
+    let store = &home.machine.store;
+    store.save(&entry, &session.write(), None).unwrap();
+
+    home.forget(&issuer.url).await.unwrap();
+
+    let request = issuer.requests.try_recv().unwrap();
+    assert_eq!(request.body, br#"{"token":"used"}"#);
+}
+
+#[tokio::test]
+async fn keeps_the_leases_and_records_of_other_issuers() {
+    let mut home = Home::new();
+    home.trust("trial", UNREACHABLE_URL, None, None);
+
+    let issuer = &format!("{UNREACHABLE_URL}/other");
+    let profile = "default";
+    let lease = Entry::HostLease {
+        issuer,
+        profile,
+        host: "bastion",
+    };
+    home.machine.store.save(&lease, b"secret", None).unwrap();
+    let credential = Entry::Credential { issuer, profile };
+    let state_dir = home.machine.paths.state_dir();
+    let attempts = Attempts::new(state_dir, &credential, SystemClock.now());
+    attempts.record_reported("kubectl");
+
+    home.forget(UNREACHABLE_URL).await.unwrap();
+
+    assert!(home.machine.store.load(&lease).unwrap().is_some());
+    assert!(attempts.was_reported("kubectl"));
+}
+
+#[cfg(unix)]
+#[tokio::test]
+async fn keeps_the_trust_if_a_session_cannot_be_read() {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    let mut home = Home::new();
+    home.trust("trial", UNREACHABLE_URL, None, None);
+    // The store refuses a file that other users can read.
+    for file in fs::read_dir(home.machine.paths.state_dir().join("secrets")).unwrap() {
+        fs::set_permissions(file.unwrap().path(), fs::Permissions::from_mode(0o644)).unwrap();
+    }
+
+    let error = home.forget(UNREACHABLE_URL).await.unwrap_err();
+
+    let reason = "is still trusted, so that the next logout can revoke its sessions";
+    assert!(error.to_string().contains(reason), "{error}");
+    assert_eq!(home.trusted_names(), ["trial"]);
+}
+
 #[tokio::test(start_paused = true)]
 async fn keeps_the_trust_while_a_session_remains() {
     let mut home = Home::new();
