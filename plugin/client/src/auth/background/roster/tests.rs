@@ -6,6 +6,7 @@ use super::*;
 use crate::auth::background::state;
 use crate::auth::streams::Failure;
 use crate::error::Error;
+use crate::os::paths::create_private_dir;
 use crate::testing::fake_home::{FakeHome, UNREACHABLE_URL};
 
 const ENTRY: Entry<'_> = Entry::Credential {
@@ -138,7 +139,7 @@ fn only_newest_process_stays_without_locks() {
 #[test]
 fn runs_if_report_cannot_be_written() {
     let home = home();
-    fs::create_dir_all(roster(&home).file().0.path).unwrap();
+    create_private_dir(&roster(&home).file().0.path).unwrap();
     let [member] = members(&home);
     assert!(roster(&home).any_works() && !member.is_surplus());
 }
