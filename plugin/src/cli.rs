@@ -506,7 +506,12 @@ mod tests {
             "-v",
         ] {
             let args = ["kubectl-gatepass", "get-credential", flag];
-            assert!(Cli::try_parse_from(args).is_err(), "{flag}");
+            let kind = Cli::try_parse_from(args).err().map(|error| error.kind());
+            assert_eq!(
+                kind,
+                Some(clap::error::ErrorKind::UnknownArgument),
+                "{flag}"
+            );
             assert!(
                 parse_get_credential(&args.map(OsString::from)[1..]).is_none(),
                 "{flag}"

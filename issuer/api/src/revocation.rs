@@ -253,15 +253,25 @@ mod tests {
         let subject =
             parse_spec(r#"{"target": {"subject": {"issuer": "https://i", "subject": "s"}}}"#);
         assert_eq!(subject.unwrap().target.kind(), "subject");
-        for invalid in [
-            r#"{"target": {"user": "alice", "group": "dev"}}"#,
-            r#"{"target": {}}"#,
-            r#"{"target": {"name": "alice"}}"#,
-            r#"{"target": {"user": "alice"}, "blockissuance": true}"#,
-            r#"{"target": {"subject": {"issuer": "https://i"}}}"#,
-            r#"{"reason": "none"}"#,
+        for (invalid, reason) in [
+            (
+                r#"{"target": {"user": "alice", "group": "dev"}}"#,
+                "expected value",
+            ),
+            (r#"{"target": {}}"#, "expected value"),
+            (r#"{"target": {"name": "alice"}}"#, "unknown variant `name`"),
+            (
+                r#"{"target": {"user": "alice"}, "blockissuance": true}"#,
+                "unknown field `blockissuance`",
+            ),
+            (
+                r#"{"target": {"subject": {"issuer": "https://i"}}}"#,
+                "missing field `subject`",
+            ),
+            (r#"{"reason": "none"}"#, "missing field `target`"),
         ] {
-            assert!(parse_spec(invalid).is_err(), "{invalid}");
+            let error = parse_spec(invalid).unwrap_err();
+            assert!(error.to_string().contains(reason), "{error}");
         }
     }
 

@@ -453,17 +453,21 @@ mod tests {
         ] {
             assert!(matches!(text.parse(), Ok(Location::Bucket(_))), "{text}");
         }
-        for text in [
-            "",
-            "s3:shells",
-            "s3:///prod",
-            "https://shells.example.com",
-            "s3://key:hunter2@shells",
-            "s3://shells?secret_access_key=hunter2",
-            "s3://shells?endpoint=minio:9000",
-            "gs://shells?region=eu",
+        for (text, reason) in [
+            ("", "expected a directory"),
+            ("s3:shells", "expected a directory"),
+            ("s3:///prod", "expected a directory"),
+            ("https://shells.example.com", "expected a directory"),
+            ("s3://key:hunter2@shells", "contains credentials"),
+            (
+                "s3://shells?secret_access_key=hunter2",
+                "contains credentials",
+            ),
+            ("s3://shells?endpoint=minio:9000", "an https or http URL"),
+            ("gs://shells?region=eu", "unsupported parameter"),
         ] {
-            assert!(text.parse::<Location>().is_err(), "{text}");
+            let error = text.parse::<Location>().unwrap_err();
+            assert!(error.contains(reason), "{error}");
         }
     }
 

@@ -163,7 +163,8 @@ mod tests {
         let utf16 = b"\xff\xfe#\0\n\0";
         fs::write(&file, utf16).unwrap();
 
-        assert!(append(file.path(), "certificate").is_err());
+        let error = append(file.path(), "certificate").unwrap_err();
+        assert!(error.to_string().contains("a UTF-16 file"), "{error}");
         assert_eq!(fs::read(&file).unwrap(), utf16);
     }
 }

@@ -446,12 +446,29 @@ async fn refuses_keys_that_another_tool_writes() {
         let managed = json!([{"manager": manager, "fieldsV1": fields}]);
         fixture.api_server.state().objects.get_mut("keys").unwrap()["metadata"]["managedFields"] =
             managed;
-        let results = [
-            fixture.pod("a").check(true).await.is_err(),
-            fixture.run(&["a"], NOW.add_seconds(DAY)).await.is_err(),
-            fixture.pod("a").start(true, NOW).await.is_err(),
+        let errors = [
+            fixture
+                .pod("a")
+                .check(true)
+                .await
+                .err()
+                .map(|error| error.to_string()),
+            fixture.run(&["a"], NOW.add_seconds(DAY)).await.err(),
+            fixture
+                .pod("a")
+                .start(true, NOW)
+                .await
+                .err()
+                .map(|error| error.to_string()),
         ];
-        assert_eq!(results, [is_refused; 3], "{manager}");
+        for error in errors {
+            let names_manager = error.as_ref().map(|error| error.contains(manager));
+            assert_eq!(
+                names_manager,
+                is_refused.then_some(true),
+                "{manager}: {error:?}"
+            );
+        }
         assert_eq!(fixture.step() == "idle", is_refused);
     }
 }

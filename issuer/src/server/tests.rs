@@ -626,7 +626,13 @@ async fn tls_reload_affects_only_new_connections() {
     let mut response = Vec::new();
     old_connection.read_to_end(&mut response).await.unwrap();
     assert!(response.starts_with(b"HTTP/1.1 200"));
-    assert!(connect(address, old_roots, &version::TLS13).await.is_err());
+    let error = connect(address, old_roots, &version::TLS13)
+        .await
+        .unwrap_err();
+    assert!(
+        error.to_string().contains("invalid peer certificate"),
+        "{error}"
+    );
     assert!(connect(address, new_roots, &version::TLS13).await.is_ok());
 }
 

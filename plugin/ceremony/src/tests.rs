@@ -321,8 +321,9 @@ fn kit_tolerates_unknown_recipient_type() {
     let (kit, _) = generate(spec, &mut OsRng).unwrap();
     assert_eq!(Kit::parse(&kit.file_contents()).unwrap().hash(), kit.hash());
     for unsafe_key in ["", "age0 \u{202e}", "two\nlines", "age0  old"] {
+        let result = Recipients::try_from(vec![unsafe_key.to_owned()]);
         assert!(
-            Recipients::try_from(vec![unsafe_key.to_owned()]).is_err(),
+            matches!(result, Err(RecipientError::Unknown)),
             "{unsafe_key:?}"
         );
     }

@@ -401,17 +401,23 @@ mod tests {
     #[test]
     fn refuses_plain_http_and_unknown_kind_of_proxy() {
         let server = fake_server(Vec::new());
-        let is_refused = |url, proxy: &str| {
+        let refusal = |url, proxy: &str| {
             let route = Route {
                 server: server.url.parse().unwrap(),
                 proxy: Some(proxy.into()),
             };
-            connector(url, Some(&route), Trust::only(Some(&server.ca)), None).is_err()
+            connector(url, Some(&route), Trust::only(Some(&server.ca)), None).err()
         };
 
-        assert!(!is_refused("https://localhost", "socks5://localhost"));
-        assert!(is_refused("http://localhost", "socks5://localhost"));
-        assert!(is_refused("https://localhost", "ftp://localhost"));
+        assert!(refusal("https://localhost", "socks5://localhost").is_none());
+        assert!(matches!(
+            refusal("http://localhost", "socks5://localhost"),
+            Some(HttpError::Connection(connector::Error::Url))
+        ));
+        assert!(matches!(
+            refusal("https://localhost", "ftp://localhost"),
+            Some(HttpError::Connection(connector::Error::Proxy))
+        ));
     }
 
     /// A resolver that takes over five seconds, as the system's resolver does if its first name

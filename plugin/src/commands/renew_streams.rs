@@ -163,9 +163,14 @@ mod tests {
             purpose: Purpose::Background,
             ..home.context()
         };
-        assert!(renew(&background.pinned().unwrap(), None).await.is_err());
+        let error = renew(&background.pinned().unwrap(), None)
+            .await
+            .err()
+            .unwrap();
+        assert!(error.to_string().contains("cannot be reached"), "{error}");
         assert_eq!(command.attempts().last_failure(), None);
-        assert!(renew(&command, None).await.is_err());
+        let error = renew(&command, None).await.err().unwrap();
+        assert!(error.to_string().contains("cannot be reached"), "{error}");
         assert!(command.attempts().last_failure().is_some());
     }
 }

@@ -177,7 +177,8 @@ mod tests {
         }
 
         let json = serde_json::to_string("a\u{202e}").unwrap();
-        assert!(serde_json::from_str::<Reason>(&json).is_err());
+        let error = serde_json::from_str::<Reason>(&json).unwrap_err();
+        assert!(error.to_string().contains("a reason must be"), "{error}");
     }
 
     #[test]

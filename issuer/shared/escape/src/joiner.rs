@@ -64,7 +64,8 @@ mod tests {
             "کار\u{200c}بر",
             "क्\u{200d}\u{200d}ष",
         ] {
-            assert!(check_typed_name(name).is_err(), "{name:?}");
+            let error = check_typed_name(name).unwrap_err();
+            assert!(error.contains("invisible character"), "{error}");
         }
     }
 

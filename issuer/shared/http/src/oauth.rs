@@ -139,6 +139,7 @@ mod tests {
 
     #[test]
     fn rejects_other_json() {
-        assert!(from_value::<TokenResponse>(json!({"message": "blocked"})).is_err());
+        let error = from_value::<TokenResponse>(json!({"message": "blocked"})).unwrap_err();
+        assert!(error.to_string().contains("`access_token`"), "{error}");
     }
 }

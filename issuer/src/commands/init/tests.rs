@@ -285,8 +285,12 @@ fn rejects_incomplete_provider_options() {
         let arguments = ["gatepass-issuer", "init", "--dir", "d"]
             .into_iter()
             .chain(flags.iter().copied());
-        assert!(
-            <Cli as clap::Parser>::try_parse_from(arguments).is_err(),
+        let kind = <Cli as clap::Parser>::try_parse_from(arguments)
+            .err()
+            .map(|error| error.kind());
+        assert_eq!(
+            kind,
+            Some(clap::error::ErrorKind::MissingRequiredArgument),
             "{flags:?}"
         );
     }

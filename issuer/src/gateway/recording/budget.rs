@@ -103,7 +103,7 @@ mod tests {
         assert_eq!(budget.reserve("bob").err(), Some(Limit::Replica));
         reservations[0].shrink_to(usize::MAX);
         reservations[0].shrink_to(BYTES_PER_SHELL / 2);
-        assert!(budget.reserve("alice").is_err());
+        assert_eq!(budget.reserve("alice").err(), Some(Limit::User));
         reservations[1].shrink_to(BYTES_PER_SHELL / 2);
         assert!(budget.reserve("alice").is_ok());
         drop(reservations);

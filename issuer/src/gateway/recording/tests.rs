@@ -20,7 +20,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::budget::Reservation;
+use super::budget::{Limit, Reservation};
 use super::recorder::SEGMENT_LEN;
 use super::*;
 use crate::app::App;
@@ -468,7 +468,7 @@ async fn closed_shell_keeps_memory_only_for_unstored_data() {
             reservations.pop(),
         )
         .await;
-        assert!(budget.reserve("alice").is_err());
+        assert_eq!(budget.reserve("alice").err(), Some(Limit::User));
         // Release half of one shell's memory, so that a new shell fits only if the closed shell
         // releases at least as much.
         reservations[0].shrink_to(MIB);

@@ -85,7 +85,8 @@ async fn trusts_self_signed_certificate_only_if_pinned() {
     }
     let mut config = anonymous_config(&url, Some(&ca)).unwrap();
     config.tls_server_name = Some("other.example.com".into());
-    assert!(post(&config).await.is_err());
+    let error = https::error_chain(&*post(&config).await.unwrap_err());
+    assert!(error.contains("not valid for name"), "{error}");
 }
 
 /// Sends a request through an HTTPS proxy that has a password. Returns the proxy's connection.

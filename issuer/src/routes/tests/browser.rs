@@ -7,6 +7,7 @@ use gatepass_core::flows::browser_login::BrowserLogin;
 use gatepass_core::flows::credential::{GatewayCredential, ProofKind};
 use gatepass_core::refusal::Refusal;
 use gatepass_core::token::csr::VerifiedCsr;
+use gatepass_core::token::id_token;
 
 use super::*;
 use crate::telemetry::audit::Audited;
@@ -80,11 +81,11 @@ async fn issues_one_hour_token_for_matching_nonce() {
     let credential = browser_credential(&issuer, "one", json!({}), None).await;
     assert_eq!(credential.proof, ProofKind::Cookie);
     assert_eq!(credential.login().unwrap().not_after, NOW.add_seconds(3600));
-    assert!(
-        log_in(&issuer, "one", json!({"nonce": "two"}), None)
-            .await
-            .is_err()
-    );
+    let result = log_in(&issuer, "one", json!({"nonce": "two"}), None).await;
+    assert!(matches!(
+        result,
+        Err(Refusal::IdToken(id_token::Error::Claim("nonce")))
+    ));
 }
 
 #[tokio::test]

@@ -34,7 +34,11 @@ fn cannot_sign_below_threshold() {
     }
     let package = SigningPackage::new(signers, &message);
     for share in &shares[..2] {
-        assert!(round2::sign(&package, &nonces[share.key().identifier()], share.key()).is_err());
+        let result = round2::sign(&package, &nonces[share.key().identifier()], share.key());
+        assert!(matches!(
+            result,
+            Err(frost_ed25519::Error::IncorrectNumberOfCommitments)
+        ));
     }
     // One holder cannot sign twice, either locally or remotely.
     let duplicate_ceremony = begin_ceremony(&kit, &[shares[0].clone(), shares[0].clone()]);
@@ -44,7 +48,8 @@ fn cannot_sign_below_threshold() {
         &mut OsRng,
     );
     assert!(matches!(result, Err(ApprovalError::AlreadyApproved(_))));
-    assert!(duplicate_ceremony.finish().is_err());
+    let result = duplicate_ceremony.finish();
+    assert!(matches!(result, Err(CeremonyError::Incomplete)));
 }
 
 #[test]
@@ -91,7 +96,10 @@ fn rejects_kit_that_one_user_could_use_alone() {
     ] {
         let error = spec(threshold, &holders).check().unwrap_err().to_string();
         assert!(error.contains(expected), "{expected}: {error}");
-        assert!(generate(spec(threshold, &holders), &mut OsRng).is_err());
+        let error = generate(spec(threshold, &holders), &mut OsRng)
+            .err()
+            .unwrap();
+        assert!(error.to_string().contains(expected), "{error}");
     }
 }
 
@@ -261,7 +269,7 @@ fn rejects_share_file_with_mismatched_parts() {
         Err(ShareError::NotAShare)
     ));
     let truncated = &bob_file[..bob_file.len() - 200];
-    assert!(decrypt(truncated).is_err());
+    assert!(matches!(decrypt(truncated), Err(ShareError::Damaged)));
 }
 
 #[test]
@@ -303,18 +311,32 @@ fn rejects_request_with_invalid_terms() {
 
     // A request cannot smuggle in a group, a certificate extension or a terminal escape sequence.
     let text = String::from(request.clone());
-    for (from, to) in [
+    for (from, to, reason) in [
         (
             r#""by":"alice""#,
             r#""by":"alice","groups":["system:masters"]"#,
+            "unknown field `groups`",
         ),
-        (r#""seconds":3600"#, r#""seconds":3600,"isCa":true"#),
-        (&time, r#""time":9223372036854775807"#),
-        (r#""by":"alice""#, r#""by":"alice,O=system:masters""#),
-        (r#""reason":"IdP down""#, r#""reason":"IdP down\u001b[2J""#),
+        (
+            r#""seconds":3600"#,
+            r#""seconds":3600,"isCa":true"#,
+            "unknown field `isCa`",
+        ),
+        (&time, r#""time":9223372036854775807"#, "invalid timestamp"),
+        (
+            r#""by":"alice""#,
+            r#""by":"alice,O=system:masters""#,
+            "a name must be",
+        ),
+        (
+            r#""reason":"IdP down""#,
+            r#""reason":"IdP down\u001b[2J""#,
+            "a reason must be",
+        ),
     ] {
         assert!(text.contains(from));
-        assert!(Request::try_from(text.replace(from, to)).is_err(), "{to}");
+        let error = Request::try_from(text.replace(from, to)).unwrap_err();
+        assert!(error.to_string().contains(reason), "{error}");
     }
 
     for seconds in [599, 3601] {
@@ -383,22 +405,26 @@ fn forged_responses_do_not_block_genuine_one() {
         response
     };
 
-    for (case, response) in [
-        ("a replayed response", replayed),
+    for (case, response, reason) in [
+        ("a replayed response", replayed, "invalid signature"),
         (
             "no signature",
             altered_response(&|response| response.share = None),
+            "invalid signature",
         ),
         (
             "in dave's name",
             altered_response(&|response| response.holder = name("dave")),
+            "invalid signature",
         ),
         (
             "an unknown holder",
             altered_response(&|response| response.holder = name("mallory")),
+            "not a holder",
         ),
     ] {
-        assert!(ceremony.add_response(&response).is_err(), "{case}");
+        let error = ceremony.add_response(&response).err().unwrap();
+        assert!(error.to_string().contains(reason), "{case}: {error}");
     }
 
     let in_alices_name = altered_response(&|response| response.holder = name("alice"));

@@ -119,7 +119,11 @@ fn rejects_deceptive_urls() {
         &too_long,
     ] {
         let parsed = serde_json::from_value::<Issuers>(serde_json::json!([EU, url]));
-        assert!(parsed.is_err(), "{url}");
+        let error = parsed.unwrap_err();
+        assert!(
+            error.to_string().contains("is not an issuer URL"),
+            "{error}"
+        );
     }
     assert!(issuers(&["https://[::1]:8443", &too_long[..200]]).is_ok());
 }

@@ -182,13 +182,17 @@ fn refuses_a_second_encoding_of_a_valid_certificate() {
         [*byte, carry] = (u16::from(*byte) + u16::from(addend) + u16::from(carry)).to_le_bytes();
     }
     let trailing = [&der[..], &[0]].concat();
-    for encoding in [
-        other_algorithm.to_der().unwrap(),
-        unused_bits,
-        unreduced,
-        trailing,
+    for (encoding, reason) in [
+        (
+            other_algorithm.to_der().unwrap(),
+            LeafError::UnexpectedContent,
+        ),
+        (unused_bits, LeafError::UnexpectedContent),
+        (unreduced, LeafError::Signature),
+        (trailing, LeafError::Signature),
     ] {
-        assert!(fixture.kit.verify_leaf(&encoding, ISSUER).is_err());
+        let error = fixture.kit.verify_leaf(&encoding, ISSUER).err().unwrap();
+        assert_eq!(error.to_string(), reason.to_string());
     }
 }
 

@@ -561,7 +561,9 @@ mod tests {
         entra.identity_provider.issuer = "https://login.microsoftonline.com/T/v2.0".into();
         let check_entra =
             |iat| check_clocks(&entra, from_unix(1000), from_unix(iat), Duration::ZERO);
-        assert!(check_entra(670).is_ok() && check_entra(669).is_err());
+        assert!(check_entra(670).is_ok());
+        let error = check_entra(669).unwrap_err();
+        assert!(error.to_string().contains("331 s behind"), "{error}");
 
         for (clocks, expected) in [
             (

@@ -114,10 +114,10 @@ mod tests {
         let file = TestFile::new(home.path().join("notes.json"));
         for corrupt in ["", "{", "[1,", "[1]x", "\u{0}"] {
             fs::write(&file.path, corrupt).unwrap();
-            assert!(
-                file.read().is_err(),
-                "a read must leave the file for the user to fix"
-            );
+            // A read leaves the file for the user to fix.
+            let error = file.read().unwrap_err();
+            assert!(error.to_string().contains("at line 1"), "{error}");
+
             file.update(|numbers| numbers.insert(2)).unwrap();
             assert_eq!(file.read().unwrap(), [2].into(), "{corrupt:?}");
         }
@@ -137,6 +137,10 @@ mod tests {
                 .to_string()
                 .contains("writable by other users")
         );
-        assert!(file.update(|numbers| numbers.insert(2)).is_err());
+        let error = file.update(|numbers| numbers.insert(2)).unwrap_err();
+        assert!(
+            error.to_string().contains("writable by other users"),
+            "{error}"
+        );
     }
 }

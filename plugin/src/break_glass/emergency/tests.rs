@@ -163,7 +163,14 @@ fn removes_expired_session_with_its_key() {
     home.clock.0 += Duration::HOUR;
     assert_eq!(home.serve(session.issuer.as_deref(), None), None);
     assert!(home.sessions.list(NOW).is_empty());
-    assert!(home.sessions.load_key(&session, Ok(&home.store)).is_err());
+    let error = home
+        .sessions
+        .load_key(&session, Ok(&home.store))
+        .unwrap_err();
+    assert!(
+        error.to_string().contains("private key is missing"),
+        "{error}"
+    );
 }
 
 #[test]

@@ -216,7 +216,8 @@ fn closing_one_session_keeps_others() {
     });
     sessions.close(&first, Ok(&store)).unwrap();
     assert_eq!(sessions.list(NOW).open, std::slice::from_ref(&second));
-    assert!(sessions.load_key(&first, Ok(&store)).is_err());
+    let result = sessions.load_key(&first, Ok(&store));
+    assert!(matches!(result, Err(EmergencySessionError::KeyMissing)));
     assert_eq!(*sessions.load_key(&second, Ok(&store)).unwrap(), key);
 }
 
@@ -238,7 +239,9 @@ fn locked_keyring_allows_retry_with_file_store() {
     sessions.open(&session, &key, Ok(&file_store)).unwrap();
     assert_eq!(*sessions.load_key(&session, locked_keyring).unwrap(), key);
     sessions.close(&session, locked_keyring).unwrap();
-    assert!(sessions.list(NOW).is_empty() && sessions.load_key(&session, Ok(&file_store)).is_err());
+    assert!(sessions.list(NOW).is_empty());
+    let result = sessions.load_key(&session, Ok(&file_store));
+    assert!(matches!(result, Err(EmergencySessionError::KeyMissing)));
 }
 
 #[test]
@@ -250,7 +253,8 @@ fn close_deletes_key_from_both_stores() {
     let session = open_session(&sessions, &keyring, &session_for(&certificate), &key);
     sessions.open(&session, &key, Ok(&file_store)).unwrap();
     sessions.close(&session, Ok(&keyring)).unwrap();
-    assert!(sessions.load_key(&session, Ok(&keyring)).is_err());
+    let result = sessions.load_key(&session, Ok(&keyring));
+    assert!(matches!(result, Err(EmergencySessionError::KeyMissing)));
 }
 
 #[test]
@@ -285,7 +289,8 @@ fn rejects_key_of_another_certificate() {
         credential: &session.credential_id,
     };
     store.save(&entry, other_key.as_bytes(), None).unwrap();
-    assert!(sessions.load_key(&session, Ok(&store)).is_err());
+    let result = sessions.load_key(&session, Ok(&store));
+    assert!(matches!(result, Err(EmergencySessionError::KeyMissing)));
 }
 
 #[test]

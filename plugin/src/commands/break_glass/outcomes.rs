@@ -273,7 +273,11 @@ mod tests {
         let timeout = || Err(RequestError::Timeout);
         let unrecorded = open_outcome(&Acceptance::Accepts, Ok(()), Some(timeout()));
         assert!(unrecorded.unwrap().contains("WARNING"));
-        assert!(open_outcome(&Acceptance::Accepts, timeout(), Some(Ok(()))).is_err());
+
+        let reason = open_outcome(&Acceptance::Accepts, timeout(), Some(Ok(())))
+            .unwrap_err()
+            .reason;
+        assert!(reason.contains("did not respond in time"), "{reason}");
 
         let refused = Acceptance::Refuses(Obstacle::new("down", ""));
         assert!(

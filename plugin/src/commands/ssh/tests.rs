@@ -228,7 +228,8 @@ async fn limits_message_size() {
         while host.write_all(&chunk).await.is_ok() {}
     });
     let result = receive::<HostRequest>(&mut BufReader::new(client)).await;
-    assert!(result.is_err());
+    let kind = result.err().map(|error| error.kind());
+    assert_eq!(kind, Some(std::io::ErrorKind::UnexpectedEof));
     writer.await.unwrap();
 }
 

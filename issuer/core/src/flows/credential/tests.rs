@@ -329,8 +329,9 @@ fn revocation_matches_both_forms_of_a_signature() {
             &ValidRevocation::new(&spec, Some(NOW)).expect("a valid revocation"),
         );
         for credential in forms.as_flattened() {
+            let result = credential.check_revocations(&view, NOW);
             assert!(
-                credential.check_revocations(&view, NOW).is_err(),
+                matches!(result, Err(AccessDenied::Revoked { .. })),
                 "{credential:?}"
             );
         }

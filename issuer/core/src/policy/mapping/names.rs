@@ -236,7 +236,8 @@ mod tests {
             );
             assert_eq!(violation(NameKind::Group, name), None);
         }
-        assert!(validate_name(NameKind::Username, "eks:", "addon-manager", &[]).is_err());
+        let error = validate_name(NameKind::Username, "eks:", "addon-manager", &[]).unwrap_err();
+        assert_eq!(error.violation, Violation::CloudUsername);
         assert!(validate_name(NameKind::Username, "eks:", "alice", &[]).is_ok());
     }
 

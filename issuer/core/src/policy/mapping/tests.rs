@@ -124,7 +124,9 @@ fn one_failing_rule_rejects_user() {
         results,
         [("nothing", true), ("user.username == 'bob'", false)]
     );
-    assert!(mapping.identity(&claims(), "id", &[]).is_err());
+
+    let error = format!("{:?}", mapping.identity(&claims(), "id", &[]).unwrap_err());
+    assert!(error.contains("userValidationRules[0]"), "{error}");
 }
 
 #[test]

@@ -141,9 +141,13 @@ fn rejects_server_without_the_pinned_key() {
 #[test]
 fn rejects_lookalike_of_pinned_certificate() {
     let (trusted, _) = self_signed(|_| {});
-    for is_ca in [ca_params().is_ca, IsCa::NoCa] {
+    for (is_ca, reason) in [
+        (ca_params().is_ca, "CaUsedAsEndEntity"),
+        (IsCa::NoCa, "BadSignature"),
+    ] {
         let (lookalike, key) = self_signed(|params| params.is_ca = is_ca);
-        assert!(handshake(&trusted.pem(), &lookalike, &key).is_err());
+        let error = handshake(&trusted.pem(), &lookalike, &key).unwrap_err();
+        assert!(error.to_string().contains(reason), "{error}");
     }
 }
 

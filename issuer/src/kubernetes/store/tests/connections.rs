@@ -63,7 +63,8 @@ async fn consistent_read_times_out_three_seconds_after_it_is_sent() {
     let _silent_stream = server.receive_request().await;
     let sent_at = Instant::now();
 
-    assert!(read.await.unwrap().is_err());
+    let error = read.await.unwrap().unwrap_err();
+    assert!(error.to_string().contains("timed out waiting"), "{error}");
     assert_eq!(sent_at.elapsed().as_secs(), 3);
 }
 
@@ -75,7 +76,8 @@ async fn silent_connection_fails_five_seconds_after_its_handshake() {
     let _silent_stream = server.receive_request().await;
     let sent_at = Instant::now();
 
-    assert!(list.await.unwrap().is_err());
+    let error = list.await.unwrap().unwrap_err();
+    assert!(error.contains("connection error: timed out"), "{error}");
     assert_eq!(sent_at.elapsed().as_secs(), 5);
 }
 

@@ -194,7 +194,7 @@ async fn revocation_resets_only_that_users_unread_stream() {
             .release_capacity(chunk.len())
             .unwrap();
     }
-    assert!(proxy.whoami(&alice_token, "203.0.113.1").await.is_err());
+    assert_eq!(proxy.whoami(&alice_token, "203.0.113.1").await, Err(401));
     assert!(proxy.whoami(&bob_token, "203.0.113.2").await.is_ok());
 }
 

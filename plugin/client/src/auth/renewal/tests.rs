@@ -58,7 +58,8 @@ async fn records_session_use_even_if_issuer_is_unreachable() {
     let ctx = home.trusted(|_| {});
     let session = session(0);
     ctx.save_session(&session, "session");
-    assert!(renew(&ctx, None).await.is_err());
+    let error = renew(&ctx, None).await.err().unwrap();
+    assert!(error.to_string().contains("cannot be reached"), "{error}");
     let recorded = ctx.trusted_issuers().all().unwrap().remove(0);
     assert_eq!(recorded.shown.get("default"), Some(&session.fingerprint()));
 }

@@ -234,7 +234,8 @@ async fn shows_no_device_code_for_another_site() {
         });
         cluster.respond_once("/device", (200, code));
 
-        assert!(login_command(&ctx).await.is_err());
+        let error = login_command(&ctx).await.err().unwrap();
+        assert!(error.to_string().contains("on its own host"), "{error}");
         assert_eq!(home.ui.output(), "");
     }
 }

@@ -324,7 +324,8 @@ async fn revocation_is_recorded_until_next_success() {
     ctx.save_session(&session, "session");
     cluster.refuse_once("revoked");
 
-    assert!(renew(&ctx, None).await.is_err());
+    let error = renew(&ctx, None).await.err().unwrap();
+    assert!(error.to_string().contains("revoked"), "{error}");
     assert!(ctx.attempts().is_revoked(&session));
 
     renew(&ctx, None).await.unwrap();

@@ -46,18 +46,19 @@ fn issuer_url_must_be_canonical() {
     ] {
         assert!(IssuerUrl::parse(good).is_ok(), "{good}");
     }
-    for bad in [
-        "http://a",
-        "https://u@a",
-        "https://a?x",
-        "https://a#x",
-        "https://A.example",
-        "a",
-        "https://a:443",
-        "https://a/b/../c",
-        "https://a/$(id)",
+    for (bad, reason) in [
+        ("http://a", "must begin with https://"),
+        ("https://u@a", "a username, a query or a fragment"),
+        ("https://a?x", "a username, a query or a fragment"),
+        ("https://a#x", "a username, a query or a fragment"),
+        ("https://A.example", "must be written as"),
+        ("a", "must begin with https://"),
+        ("https://a:443", "must be written as"),
+        ("https://a/b/../c", "must be written as"),
+        ("https://a/$(id)", "may contain only"),
     ] {
-        assert!(IssuerUrl::parse(bad).is_err(), "{bad}");
+        let error = IssuerUrl::parse(bad).unwrap_err();
+        assert!(error.to_string().contains(reason), "{error}");
     }
 }
 
@@ -173,7 +174,8 @@ fn ignores_kubernetes_service_variables() {
     ] {
         assert!(settings(name).is_ok(), "{name}");
     }
-    assert!(settings("GATEPASS_BROWSER_COMMAND").is_err());
+    let result = settings("GATEPASS_BROWSER_COMMAND");
+    assert!(matches!(result, Err(SettingsError::NotAllowed { .. })));
 }
 
 #[test]
@@ -189,7 +191,10 @@ fn rejects_invalid_profile_name() {
         profile: Some("a/b".into()),
         ..TargetOptions::default()
     };
-    assert!(Settings::for_user(&bad, &env(&[]), ConfigFile::default()).is_err());
+    let error = Settings::for_user(&bad, &env(&[]), ConfigFile::default())
+        .err()
+        .unwrap();
+    assert!(error.to_string().contains("1 to 64 characters"), "{error}");
 }
 
 #[test]

@@ -190,12 +190,13 @@ fn patterns_match_non_ascii_strings_as_in_go() {
 
 #[test]
 fn fails_where_result_could_differ_from_go() {
-    for text in [
-        "'%s'.format([claims.id])",
-        "string(1.0 / 0.0)",
-        "'ZOË'.find('(?i)ë')",
+    for (text, reason) in [
+        ("'%s'.format([claims.id])", "only strings"),
+        ("string(1.0 / 0.0)", "not a finite number"),
+        ("'ZOË'.find('(?i)ë')", "case-insensitive matching"),
     ] {
-        assert!(evaluate(text, &claims()).is_err(), "{text}");
+        let error = format!("{:?}", evaluate(text, &claims()).unwrap_err());
+        assert!(error.contains(reason), "{text}: {error}");
     }
 }
 

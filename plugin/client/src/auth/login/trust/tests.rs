@@ -41,7 +41,9 @@ fn multiple_providers_require_a_choice() {
     assert!(error.hint().unwrap().contains("--idp"), "{error}");
     let chosen = pins_from_discovery(&issuer_url, &cluster, Some("https://second"), None).unwrap();
     assert_eq!(chosen.identity_provider.issuer, "https://second");
-    assert!(pins_from_discovery(&issuer_url, &cluster, Some("https://third"), None).is_err());
+    let error =
+        pins_from_discovery(&issuer_url, &cluster, Some("https://third"), None).unwrap_err();
+    assert!(error.to_string().contains("does not accept"), "{error}");
 }
 
 #[test]
@@ -193,8 +195,10 @@ fn kubeconfig_may_list_pinned_cas_in_any_order() {
     home.settings.issuer_ca = reordered;
 
     assert!(check_ca(&home.context(), pinned.as_deref()).is_ok());
-    assert!(check_ca(&home.context(), Some("another CA")).is_err());
-    assert!(check_ca(&home.context(), None).is_err());
+    let error = check_ca(&home.context(), Some("another CA")).unwrap_err();
+    assert!(error.to_string().contains("was a private CA"), "{error}");
+    let error = check_ca(&home.context(), None).unwrap_err();
+    assert!(error.to_string().contains("was a system CA"), "{error}");
 }
 
 #[test]

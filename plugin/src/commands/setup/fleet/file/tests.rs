@@ -108,7 +108,8 @@ fn errors_name_the_line() {
 #[test]
 fn truncated_file_is_not_an_empty_fleet() {
     for text in ["", "# clusters\n", "clusters:", "clusters: null", "{}"] {
-        assert!(parse(text.into()).is_err(), "{text:?}");
+        let error = parse(text.into()).unwrap_err();
+        assert!(error.contains("no list of clusters"), "{error}");
     }
     assert_eq!(parse("clusters: []".into()), Ok(Vec::new()));
 }
