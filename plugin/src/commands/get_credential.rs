@@ -206,7 +206,7 @@ mod tests {
     use gatepass_client::config::trusted_issuers::TrustError;
     use gatepass_client::keys::pkcs8_to_sec1;
     use gatepass_client::os::clock::{Clock as _, SystemClock};
-    use gatepass_client::os::paths::Paths;
+    use gatepass_client::os::paths::{Paths, create_private_dir};
     use serde_json::{Value, json};
     use time::Duration;
 
@@ -218,7 +218,7 @@ mod tests {
 
     /// Runs the command without a terminal, and returns the `status` that it prints.
     fn run(paths: &Paths, cluster: Value) -> Result<Value, Error> {
-        fs::create_dir_all(paths.config_file().parent().unwrap()).unwrap();
+        create_private_dir(paths.config_file().parent().unwrap()).unwrap();
         fs::write(paths.config_file(), "store: file").unwrap();
         let info =
             json!({"apiVersion": "client.authentication.k8s.io/v1", "spec": {"cluster": cluster}});

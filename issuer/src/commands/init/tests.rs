@@ -34,9 +34,14 @@ fn restricts_secret_files_to_owner() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path().join("new/issuer");
     run_init(&dir, &[]).unwrap();
+
+    // A new file shows which permissions the umask allows.
+    let new_file = fs::File::create(dir.join("new")).unwrap();
+    let public = new_file.metadata().unwrap().permissions().mode() & 0o644;
+
     for (name, mode) in [
-        ("issuer.yaml", 0o644),
-        ("ca.crt", 0o644),
+        ("issuer.yaml", public),
+        ("ca.crt", public),
         ("ca.key", 0o600),
         ("marker.key", 0o600),
         ("serving-ca.key", 0o600),

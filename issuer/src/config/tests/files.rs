@@ -5,6 +5,9 @@ use super::*;
 #[test]
 fn explains_unusable_key_files() {
     let fixture = Fixture::new();
+    let world_readable = std::fs::Permissions::from_mode(0o644);
+    std::fs::set_permissions(fixture.dir.path().join("ca.crt"), world_readable).unwrap();
+
     for (old, new, expected) in [
         (
             "key: ca.key",
