@@ -186,8 +186,8 @@ mod tests {
         let context = context(&json!({"server": UNREACHABLE_URL}), &script);
         assert!(context.uses_plugin());
         let config = Config {
-            current_context: None,
             contexts: vec![context],
+            ..Config::default()
         };
 
         let result = Contexts::from_config(Ok(config), Some("prod"), &system_of(&home));

@@ -246,7 +246,7 @@ mod tests {
         let path = dir.path().join("config");
         let _socket = std::os::unix::net::UnixListener::bind(&path).unwrap();
         let env = Environment::new([("KUBECONFIG".into(), path.into())]);
-        let failure = KubectlError::Failed("invalid YAML".into());
+        let failure = NoView::Kubectl(KubectlError::Failed("invalid YAML".into()));
 
         let error = Config::read_after(&failure, &env).err().unwrap();
 

@@ -212,7 +212,9 @@ async fn keeps_the_trust_if_a_session_cannot_be_read() {
     use std::os::unix::fs::PermissionsExt as _;
 
     let mut home = Home::new();
-    home.trust("trial", UNREACHABLE_URL, None, None);
+    let fingerprint = Some(home.session.fingerprint());
+    home.trust("trial", UNREACHABLE_URL, None, fingerprint);
+
     // The store refuses a file that other users can read.
     for file in fs::read_dir(home.machine.paths.state_dir().join("secrets")).unwrap() {
         fs::set_permissions(file.unwrap().path(), fs::Permissions::from_mode(0o644)).unwrap();
