@@ -140,10 +140,7 @@ impl ActiveDelegation<'_> {
     ) -> Result<(), Error> {
         let ctx = &self.gateway.context;
         let _lend_lock = ancestor::register(ctx.paths);
-        // Only an inner `lend` needs the record.
-        let record = LimitsFile::write(&self.limits, ctx.paths)
-            .inspect_err(|error| tracing::info!(%error, "cannot record the delegation's limits"))
-            .ok();
+        let records = LimitsFile::write_all(&self.limits, ctx.paths);
 
         let background = async {
             let result = self.maintain(issued).await;
@@ -155,8 +152,8 @@ impl ActiveDelegation<'_> {
 
             // The program may outlive the delegation. The record already has its expiry.
             let has_ended_early = result.is_err() || self.revocation.initialized();
-            if has_ended_early && let Some(record) = &record {
-                record.end();
+            if has_ended_early {
+                records.iter().for_each(LimitsFile::end);
             }
         };
         program

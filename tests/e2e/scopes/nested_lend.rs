@@ -6,6 +6,7 @@ use std::process::Stdio;
 
 use harness::client::machine::{CommandOutput, Machine};
 use harness::system::clock::Clock;
+use harness::system::netns::require_namespaces;
 use harness::system::process::{open_for_append, until, write_atomically};
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;
@@ -42,6 +43,17 @@ fn inner_lend_stays_within_the_outer_limits() {
 
     inner("-- kubectl get pods -n payroll").expect_refused(&["was lent to"]);
     inner("-n payroll -- true").expect_refused(&["runs under another", "--namespace default"]);
+}
+
+#[test]
+fn inner_lend_finds_the_outer_limits_despite_a_private_dev_shm() {
+    require_namespaces();
+    let (_world, alice) = logged_in("private-shm");
+    let sandbox = "unshare --map-root-user --mount sh -ec";
+    let inner = "mount -t tmpfs shm /dev/shm; kubectl gatepass lend --read -n payroll true";
+
+    under_lend(&alice, &format!("{sandbox} '{inner}'"))
+        .expect_refused(&["is limited to --namespace default"]);
 }
 
 #[test]

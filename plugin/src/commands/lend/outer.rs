@@ -76,8 +76,19 @@ pub(super) struct LimitsFile {
 }
 
 impl LimitsFile {
-    pub(super) fn write(limits: &Limits, paths: &Paths) -> io::Result<Self> {
-        let path = record_path(std::process::id(), paths);
+    /// Skips a location that cannot be written, because only an inner `lend` needs the record.
+    pub(super) fn write_all(limits: &Limits, paths: &Paths) -> Vec<Self> {
+        let mut records = Vec::new();
+        for path in record_paths(std::process::id(), paths) {
+            match Self::write(limits, path) {
+                Ok(record) => records.push(record),
+                Err(error) => tracing::info!(%error, "cannot record the delegation's limits"),
+            }
+        }
+        records
+    }
+
+    fn write(limits: &Limits, path: PathBuf) -> io::Result<Self> {
         let mut options = File::options();
         options.read(true).write(true).create(true).truncate(true);
         let file = open_regular(&path, &mut options)?;
@@ -118,8 +129,11 @@ impl OuterLend {
         let (_, own_command) = ancestry.next().unwrap_or_default();
 
         for (pid, command) in ancestry.filter(|(_, command)| ancestor::is_lend(command)) {
-            let path = record_path(pid, paths);
-            if let Some(limits) = read_active(&path) {
+            let record = record_paths(pid, paths).find(|path| path.exists());
+            let has_record = record.is_some();
+            if let Some(path) = record
+                && let Some(limits) = read_active(&path)
+            {
                 return Ok(Some(Self { pid, path, limits }));
             }
 
@@ -127,7 +141,7 @@ impl OuterLend {
             let is_shim = command.get(1..) == own_command.get(1..);
             // So does a task runner, as in `just lend --read`, which may add arguments.
             let is_other_program = program_name(&command) != program_name(&own_command);
-            let is_wrapper = (is_shim || is_other_program) && !path.exists();
+            let is_wrapper = (is_shim || is_other_program) && !has_record;
             if !is_wrapper {
                 let conflict = Conflict::Unknown;
                 return Err(OuterLendError { pid, conflict });
@@ -178,10 +192,13 @@ fn program_name(command: &[OsString]) -> Option<&OsStr> {
     Path::new(command.first()?).file_stem()
 }
 
-/// Prefers the tmpfs, which depends on no variable and needs no writable home directory.
-fn record_path(pid: u32, paths: &Paths) -> PathBuf {
-    let dir = memory_dir::dir(true).unwrap_or_else(|| paths.state_dir().into());
-    dir.join(format!("lend-{pid}.json"))
+/// Prefers the tmpfs, which depends on no variable and needs no writable home directory. The state
+/// directory serves a sandbox that has its own `/dev/shm`.
+fn record_paths(pid: u32, paths: &Paths) -> impl Iterator<Item = PathBuf> {
+    let dirs = [memory_dir::dir(true), Some(paths.state_dir().into())];
+    dirs.into_iter()
+        .flatten()
+        .map(move |dir| dir.join(format!("lend-{pid}.json")))
 }
 
 fn read_active(path: &Path) -> Option<Limits> {
@@ -270,11 +287,9 @@ mod tests {
     #[test]
     fn record_is_readable_until_it_is_dropped() {
         let home = tempfile::tempdir().unwrap();
-        let paths = Paths::from_env(|_| Some(home.path().to_path_buf())).unwrap();
-        fs::create_dir_all(paths.state_dir()).unwrap();
+        let path = home.path().join("record");
 
-        let record = LimitsFile::write(&limits(&[], 5), &paths).unwrap();
-        let path = record.path.clone();
+        let record = LimitsFile::write(&limits(&[], 5), path.clone()).unwrap();
         assert_eq!(read_active(&path), Some(limits(&[], 5)));
 
         drop(record);
