@@ -70,7 +70,9 @@ use gatepass_client::os::runtime::block_on;
 use gatepass_client::os::terminal::{self, Terminal};
 use gatepass_client::text::document::expand_tilde;
 
-use crate::cli::{Command, ContextArgs, LoginArgs, LogoutArgs, SetupArgs, StatusArgs};
+use crate::cli::{
+    Command, ContextArgs, GetCredentialArgs, LoginArgs, LogoutArgs, SetupArgs, StatusArgs,
+};
 use crate::command_line::repeat_kubeconfig;
 use crate::commands::setup::fleet::FleetSetup;
 use crate::commands::{
@@ -83,6 +85,7 @@ use crate::kubernetes::kubeconfig::{Unconfirmed, require_named_file};
 use crate::kubernetes::nesting;
 use crate::kubernetes::target::Target;
 use crate::scoped::gateway::Gateway;
+use crate::scoped::terraform;
 use crate::system::System;
 
 // A parser of untrusted input, exported for `tests/fuzz`.
@@ -131,7 +134,7 @@ fn run(command: Command, env: &Environment, out: &mut impl Write) -> Result<(), 
     let ui = &Terminal::INTERACTIVE;
 
     match command {
-        Command::GetCredential(args) => get_credential::get_credential(&args, &system(env)?, out),
+        Command::GetCredential(args) => run_get_credential(&args, env, out),
         Command::RenewStreams(target) => {
             detach();
             renew_streams::renew_streams(&target.options(), &system(env)?)
@@ -203,6 +206,18 @@ fn run(command: Command, env: &Environment, out: &mut impl Write) -> Result<(), 
         Command::Version { path: false } => {
             writeln!(out, "kubectl-gatepass {}", env!("CARGO_PKG_VERSION")).map_err(Error::Output)
         }
+    }
+}
+
+/// A scoped credential comes first, because a sandbox may have no home directory or settings.
+fn run_get_credential(
+    args: &GetCredentialArgs,
+    env: &Environment,
+    out: &mut impl Write,
+) -> Result<(), Error> {
+    match terraform::scoped_credential(args, env, &SystemClock)? {
+        Some((request, credential)) => request.write(out, &credential).map_err(Error::Output),
+        None => get_credential::get_credential(args, &system(env)?, out),
     }
 }
 

@@ -20,7 +20,7 @@ use tokio::sync::OnceCell;
 use crate::cli::LendArgs;
 use crate::output::time_of_day;
 use crate::scoped::ancestor;
-use crate::scoped::credential_dir::{CredentialDir, KubeconfigSpec};
+use crate::scoped::credential_dir::{AccessKind, CredentialDir, KubeconfigSpec};
 use crate::scoped::gateway::Gateway;
 use crate::scoped::program::{Program, ProgramError};
 
@@ -98,11 +98,13 @@ pub async fn lend(
 
     let mut signals = Signals::listen().map_err(ProgramError::from)?;
     let credential_dir = CredentialDir::new(env)?;
+    let namespace = request.namespaces.first().cloned();
     let kubeconfig = KubeconfigSpec {
+        kind: AccessKind::Delegation,
         source: gateway.source,
         cluster: gateway.cluster,
         name: "lent",
-        namespace: request.namespaces.first().map(String::as_str),
+        namespace: namespace.as_deref(),
         is_for_container: program.is_none(),
     };
     credential_dir.write_all(&kubeconfig, &key, &issued)?;
@@ -120,7 +122,11 @@ pub async fn lend(
     delegation.announce(program.is_some());
 
     let outcome = match program {
-        Some(program) => delegation.run(&program, issued, &mut signals).await,
+        Some(program) => {
+            delegation
+                .run(&program, &kubeconfig, issued, &mut signals)
+                .await
+        }
         None => tokio::select! {
             result = delegation.maintain(issued) => result,
             _ = signals.next() => Ok(()),
@@ -135,6 +141,7 @@ impl ActiveDelegation<'_> {
     async fn run(
         &self,
         program: &Program<'_>,
+        kubeconfig: &KubeconfigSpec<'_>,
         issued: CertificateResponse,
         signals: &mut Signals,
     ) -> Result<(), Error> {
@@ -157,7 +164,13 @@ impl ActiveDelegation<'_> {
             }
         };
         program
-            .run(self.gateway, &self.credential_dir, signals, background)
+            .run(
+                self.gateway,
+                &self.credential_dir,
+                kubeconfig,
+                signals,
+                background,
+            )
             .await
     }
 

@@ -30,7 +30,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use crate::cli::SudoArgs;
 use crate::output::time_of_day;
 use crate::scoped::ancestor;
-use crate::scoped::credential_dir::{CredentialDir, KubeconfigSpec};
+use crate::scoped::credential_dir::{AccessKind, CredentialDir, KubeconfigSpec};
 use crate::scoped::gateway::Gateway;
 use crate::scoped::program::{Program, ProgramError, unless_interrupted};
 
@@ -78,6 +78,7 @@ pub async fn sudo(
 
         let role = Escaped(&request.terms.role);
         let kubeconfig = KubeconfigSpec {
+            kind: AccessKind::Role,
             source: gateway.source,
             cluster: gateway.cluster,
             name: &format!("sudo-{role}@{}", gateway.source.name),
@@ -108,7 +109,13 @@ pub async fn sudo(
             ));
         };
         program
-            .run(gateway, &credential_dir, &mut signals, announce_expiry)
+            .run(
+                gateway,
+                &credential_dir,
+                &kubeconfig,
+                &mut signals,
+                announce_expiry,
+            )
             .await
     };
     let outcome = run_elevated.await;

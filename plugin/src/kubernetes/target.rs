@@ -122,7 +122,7 @@ impl<'a> Resolver<'a> {
             self.file.clone(),
         )?;
 
-        let declares_gateway = command.gateway || self.env.var(GATEWAY_VARIABLE) == Some("true");
+        let declares_gateway = declares_gateway(command, self.env);
         let (server, route) = match (&cluster.server, &settings.issuer) {
             (Some(_), Some(issuer)) => self.classify(cluster, issuer, &settings, declares_gateway),
             // Rely on `--gateway` only if the client does not report its server, because
@@ -196,6 +196,10 @@ impl<'a> Resolver<'a> {
         let pins = TrustedIssuersFile::new(self.paths.state_dir()).find(issuer);
         pins.ok()??.certificate_authority
     }
+}
+
+pub fn declares_gateway(command: &GetCredentialArgs, env: &Environment) -> bool {
+    command.gateway || env.var(GATEWAY_VARIABLE) == Some("true")
 }
 
 fn is_loopback(url: &Url) -> bool {

@@ -13,6 +13,7 @@ use gatepass_client::exec_credential::ExecCluster;
 use gatepass_client::keys::{CredentialKey, pkcs8_to_sec1};
 use gatepass_client::os::files::{open_regular, persist};
 use gatepass_client::os::memory_dir;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tempfile::{NamedTempFile, TempDir};
 
@@ -20,12 +21,23 @@ use crate::kubernetes::kubeconfig::Context;
 
 /// The name of the file with the gateway token, next to `tls.crt`.
 pub const TOKEN_FILE: &str = "token";
+pub(super) const CERTIFICATE_FILE: &str = "tls.crt";
+pub(super) const KEY_FILE: &str = "tls.key";
 
 /// A directory that only this user can read. It is deleted on drop.
 pub struct CredentialDir(TempDir);
 
+/// Whether a scoped credential is from `lend` or from `sudo`.
+#[derive(Clone, Copy, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub enum AccessKind {
+    Delegation,
+    Role,
+}
+
 /// The contents of the generated kubeconfig.
 pub struct KubeconfigSpec<'a> {
+    pub kind: AccessKind,
     /// The user's own context.
     pub source: &'a Context,
     pub cluster: &'a ExecCluster,
@@ -38,6 +50,21 @@ pub struct KubeconfigSpec<'a> {
     /// a different path. Other programs get absolute paths, because they may resolve relative paths
     /// against their working directory.
     pub is_for_container: bool,
+}
+
+impl KubeconfigSpec<'_> {
+    /// The context entries, which refer to the cluster and user with these names.
+    pub(super) fn contexts(&self, cluster: &str, user: &str) -> Value {
+        let original_name = Some(self.source.name.as_str()).filter(|name| *name != self.name);
+        let namespace = self.namespace.or(self.source.namespace.as_deref());
+        let context = json!({"cluster": cluster, "user": user, "namespace": namespace});
+
+        [self.name]
+            .into_iter()
+            .chain(original_name)
+            .map(|name| json!({"name": name, "context": context}))
+            .collect()
+    }
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -87,9 +114,9 @@ impl CredentialDir {
     ) -> Result<(), CredentialDirError> {
         let config = self.build_kubeconfig(spec, token(response));
 
-        self.write("tls.crt", &response.certificate)?;
+        self.write(CERTIFICATE_FILE, &response.certificate)?;
         self.write(
-            "tls.key",
+            KEY_FILE,
             &pkcs8_to_sec1(&key.pem()).unwrap_or_else(|| key.pem()),
         )?;
         self.write(TOKEN_FILE, token(response))?;
@@ -105,28 +132,20 @@ impl CredentialDir {
         let path = |name: &str| base_dir.join(name).to_string_lossy().into_owned();
 
         let name = spec.name;
-        let original_name = Some(spec.source.name.as_str()).filter(|original| *original != name);
-        let namespace = spec.namespace.or(spec.source.namespace.as_deref());
-        let context = json!({"cluster": name, "user": name, "namespace": namespace});
-        let contexts = [name]
-            .into_iter()
-            .chain(original_name)
-            .map(|name| json!({"name": name, "context": context}));
-
         json!({
             "apiVersion": "v1",
             "kind": "Config",
             "current-context": name,
             "clusters": [{"name": name, "cluster": spec.cluster}],
             "users": [{"name": name, "user": {
-                "client-certificate": path("tls.crt"),
-                "client-key": path("tls.key"),
+                "client-certificate": path(CERTIFICATE_FILE),
+                "client-key": path(KEY_FILE),
                 // Set both fields: client-go rereads `tokenFile`, but the Node.js client and kr8s
                 // read only the inline token.
                 "tokenFile": path(TOKEN_FILE),
                 "token": token,
             }}],
-            "contexts": contexts.collect::<Value>(),
+            "contexts": spec.contexts(name, name),
         })
     }
 
@@ -153,7 +172,7 @@ impl CredentialDir {
         self.write(TOKEN_FILE, token(new))
     }
 
-    fn write(&self, name: &str, text: &str) -> Result<(), CredentialDirError> {
+    pub(super) fn write(&self, name: &str, text: &str) -> Result<(), CredentialDirError> {
         let mut file = NamedTempFile::new_in(self.path())?;
         file.write_all(text.as_bytes())?;
         Ok(persist(file, &self.path().join(name))?)

@@ -15,9 +15,9 @@ use gatepass_client::os::platform::Signals;
 use gatepass_client::text::escape::Escaped;
 use tokio::process::Command;
 
-use super::credential_dir::CredentialDir;
+use super::credential_dir::{CredentialDir, KubeconfigSpec};
 use super::gateway::Gateway;
-use super::terraform;
+use super::terraform::Redirect;
 
 /// A program whose executable was found, and its arguments.
 pub struct Program<'a> {
@@ -92,17 +92,24 @@ impl<'a> Program<'a> {
         &self,
         gateway: &Gateway<'_>,
         credential_dir: &CredentialDir,
+        spec: &KubeconfigSpec<'_>,
         signals: &mut Signals,
         background: impl Future<Output = ()>,
     ) -> Result<(), Error> {
+        let ctx = &gateway.context;
+        let terraform = Redirect {
+            dir: credential_dir,
+            spec,
+            issuer: ctx.issuer.as_str(),
+            profile: &ctx.settings.profile,
+        };
+        let terraform_variables = terraform.prepare(self.env, |message| ctx.say(message))?;
+
         let mut command = Command::new(self.path);
         command
             .args(self.arguments)
-            .env("KUBECONFIG", credential_dir.kubeconfig());
-        let say = |message: &str| gateway.context.say(message);
-        for name in terraform::variables_to_redirect(gateway.source, self.env, say) {
-            command.env(name, credential_dir.kubeconfig());
-        }
+            .env("KUBECONFIG", credential_dir.kubeconfig())
+            .envs(terraform_variables);
         let mut child = command.spawn().map_err(ProgramError::from)?;
 
         let mut background = pin!(background.fuse());

@@ -1,20 +1,41 @@
 //! Terraform's Kubernetes and Helm providers ignore `KUBECONFIG`, and have variables of their own.
 //! Those are changed only if that cannot move Terraform to another cluster.
+//!
+//! A provider merges its own settings over the kubeconfig, and would send a static token from that
+//! file to its own `host`. Terraform therefore gets a [`kubeconfig`] whose user runs this plugin,
+//! and [`credential`] decides which requests get the scoped credential.
 
-use std::env::split_paths;
+mod credential;
+mod kubeconfig;
+
+use std::env::{join_paths, split_paths};
+use std::ffi::OsString;
+use std::io;
 use std::path::PathBuf;
 
+pub use credential::scoped_credential;
 use gatepass_client::config::settings::Environment;
 use gatepass_client::text::document::expand_tilde;
 use gatepass_client::text::escape::Escaped;
 use gatepass_client::text::server::same_url;
 
+use super::credential_dir::{AccessKind, CredentialDir, CredentialDirError, KubeconfigSpec};
 use crate::kubernetes::kubeconfig::{Config, Context, KubeconfigError};
 
 const PATH_VARIABLE: &str = "KUBE_CONFIG_PATH";
 const LIST_VARIABLE: &str = "KUBE_CONFIG_PATHS";
 /// The variables that replace a part of the context.
 const OVERRIDES: [&str; 3] = ["KUBE_HOST", "KUBE_CTX_CLUSTER", "KUBE_CTX_AUTH_INFO"];
+
+/// The kubeconfig for each variable. `get-credential` recognizes a redirect by these names.
+const PATH_FILE: &str = "gatepass-scoped-config-path";
+const LIST_FILE: &str = "gatepass-scoped-config-paths";
+
+// These names must not begin with `GATEPASS_`, because released plugins refuse unknown ones.
+/// The credential directory. Only the generated kubeconfig's user entry sets it.
+const DIRECTORY_VARIABLE: &str = "KUBECTL_GATEPASS_CREDENTIAL_DIR";
+/// Is `true` under `lend`, also in a process that has detached from it.
+const DELEGATED_VARIABLE: &str = "KUBECTL_GATEPASS_DELEGATED";
 
 /// Why Terraform may not be using the selected context.
 #[derive(Debug, thiserror::Error)]
@@ -33,36 +54,86 @@ enum Mismatch {
     OtherServer(String),
 }
 
-/// The variables to point to the scoped kubeconfig. Reports the decision for each one that is set.
-pub(super) fn variables_to_redirect(
-    selected: &Context,
-    env: &Environment,
-    say: impl Fn(&str),
-) -> Vec<&'static str> {
-    let mut variables = Vec::new();
-    for name in [PATH_VARIABLE, LIST_VARIABLE] {
-        let paths = match env.var(name) {
-            Some(list) if name == LIST_VARIABLE => split_paths(list).collect(),
-            Some(path) => vec![path.into()],
-            None => continue,
-        };
-
-        match check(&paths, selected, env) {
-            Ok(()) => {
-                say(&format!(
-                    "{name} points to the new kubeconfig, so that Terraform uses this access"
-                ));
-                variables.push(name);
-            }
-            Err(mismatch) => say(&format!(
-                "WARNING: Terraform will not use this access. {name} is unchanged: {mismatch}"
-            )),
-        }
-    }
-    variables
+/// The access to pass on to Terraform.
+pub(super) struct Redirect<'a> {
+    pub(super) dir: &'a CredentialDir,
+    pub(super) spec: &'a KubeconfigSpec<'a>,
+    pub(super) issuer: &'a str,
+    pub(super) profile: &'a str,
 }
 
-fn check(paths: &[PathBuf], selected: &Context, env: &Environment) -> Result<(), Mismatch> {
+impl Redirect<'_> {
+    /// Writes Terraform's files, and returns the variables to set for the program. Reports the
+    /// decision for each of Terraform's variables that is set.
+    pub(super) fn prepare(
+        &self,
+        env: &Environment,
+        say: impl Fn(&str),
+    ) -> Result<Vec<(&'static str, OsString)>, CredentialDirError> {
+        // `sudo` resets this, because a tmux server may have kept it from an earlier `lend`.
+        let is_delegated = self.spec.kind == AccessKind::Delegation;
+        let mut variables = vec![(DELEGATED_VARIABLE, is_delegated.to_string().into())];
+
+        for name in [PATH_VARIABLE, LIST_VARIABLE] {
+            let Some(paths) = paths_in(name, env) else {
+                continue;
+            };
+
+            match check(&paths, self.spec.source, env) {
+                Ok(current) => {
+                    variables.push((name, self.write_files(name, paths, &current)?));
+                    say(&format!(
+                        "{name} points to the new kubeconfig, so that Terraform uses this access"
+                    ));
+                }
+                Err(mismatch) => say(&format!(
+                    "WARNING: Terraform will not use this access. {name} is unchanged: {mismatch}"
+                )),
+            }
+        }
+        Ok(variables)
+    }
+
+    /// Returns the variable's new value.
+    fn write_files(
+        &self,
+        variable: &str,
+        mut paths: Vec<PathBuf>,
+        current: &Context,
+    ) -> Result<OsString, CredentialDirError> {
+        credential::record_access(self)?;
+        let mut config = kubeconfig::build(self, current)?;
+
+        if variable == LIST_VARIABLE {
+            self.dir.write(LIST_FILE, &config.to_string())?;
+            paths.insert(0, self.dir.path().join(LIST_FILE));
+            return Ok(join_paths(paths).map_err(io::Error::other)?);
+        }
+
+        // `lend` copies nothing, because its directory may be mounted into a sandbox.
+        if self.spec.kind == AccessKind::Role {
+            for path in &paths {
+                kubeconfig::copy_other_entries(path, &mut config)?;
+            }
+        }
+        self.dir.write(PATH_FILE, &config.to_string())?;
+        Ok(self.dir.path().join(PATH_FILE).into())
+    }
+}
+
+/// The files that one of Terraform's variables names, or `None` if it is not set.
+fn paths_in(variable: &str, env: &Environment) -> Option<Vec<PathBuf>> {
+    let mut paths = match env.var(variable)? {
+        list if variable == LIST_VARIABLE => split_paths(list).collect(),
+        path => vec![PathBuf::from(path)],
+    };
+
+    paths.retain(|path| !path.as_os_str().is_empty());
+    Some(paths.iter().map(|path| expand_tilde(path)).collect())
+}
+
+/// Returns the current context of Terraform's files, if it matches the selected one.
+fn check(paths: &[PathBuf], selected: &Context, env: &Environment) -> Result<Context, Mismatch> {
     if let Some(name) = OVERRIDES.into_iter().find(|name| env.var(name).is_some()) {
         return Err(Mismatch::Overridden(name));
     }
@@ -73,11 +144,6 @@ fn check(paths: &[PathBuf], selected: &Context, env: &Environment) -> Result<(),
         return Err(Mismatch::Overridden("KUBE_CTX"));
     }
 
-    let paths: Vec<_> = paths
-        .iter()
-        .filter(|path| !path.as_os_str().is_empty())
-        .map(|path| expand_tilde(path))
-        .collect();
     if paths.iter().any(|path| path.is_relative()) {
         return Err(Mismatch::RelativePath);
     }
@@ -87,7 +153,7 @@ fn check(paths: &[PathBuf], selected: &Context, env: &Environment) -> Result<(),
     }
 
     // Do not ask kubectl, which may be a wrapper with a kubeconfig of its own.
-    let config = Config::read_files(paths)?;
+    let config = Config::read_files(paths.to_vec())?;
     let current = config.context(None)?;
     if current.name != selected.name {
         return Err(Mismatch::OtherContext(current.name.clone()));
@@ -95,104 +161,9 @@ fn check(paths: &[PathBuf], selected: &Context, env: &Environment) -> Result<(),
     if !same_url(current.cluster.server(), selected.cluster.server()) {
         return Err(Mismatch::OtherServer(current.cluster.server().into()));
     }
-    Ok(())
+    Ok(current.clone())
 }
 
 #[cfg(test)]
 #[cfg(unix)]
-mod tests {
-    use std::cell::RefCell;
-
-    use serde_json::json;
-
-    use super::*;
-
-    fn kubeconfig(context: &str, server: &str) -> String {
-        json!({
-            "current-context": context,
-            "contexts": [{"name": context, "context": {"cluster": context}}],
-            "clusters": [{"name": context, "cluster": {"server": server}}],
-        })
-        .to_string()
-    }
-
-    /// Selects the context `prod`, and returns the redirected variables and the messages. `DIR` in
-    /// the assignments stands for a directory of kubeconfigs.
-    fn redirect(assignments: &str) -> (Vec<&'static str>, String) {
-        let dir = tempfile::tempdir().unwrap();
-        let prod = kubeconfig("prod", "https://prod.test");
-        for (name, text) in [
-            ("prod", prod.clone()),
-            ("admin", kubeconfig("admin", "https://prod.test")),
-            ("namesake", kubeconfig("prod", "https://other.test")),
-            ("broken", "{".into()),
-        ] {
-            std::fs::write(dir.path().join(name), text).unwrap();
-        }
-
-        let env = Environment::new(assignments.split(' ').map(|assignment| {
-            let (name, value) = assignment.split_once('=').unwrap();
-            let value = value.replace("DIR", dir.path().to_str().unwrap());
-            (name.into(), value.into())
-        }));
-        let config = Config::parse(&prod).unwrap();
-        let messages = RefCell::new(String::new());
-        let say = |message: &str| messages.borrow_mut().push_str(message);
-
-        let variables = variables_to_redirect(config.context(None).unwrap(), &env, say);
-        (variables, messages.into_inner())
-    }
-
-    #[track_caller]
-    fn assert_unchanged(assignments: &str, cause: &str) {
-        let (variables, messages) = redirect(assignments);
-        assert!(variables.is_empty(), "{messages}");
-        assert!(messages.contains(cause), "{messages}");
-    }
-
-    #[test]
-    fn redirects_variable_that_selects_the_same_context() {
-        for (assignments, name) in [
-            ("KUBE_CONFIG_PATH=DIR/prod", PATH_VARIABLE),
-            ("KUBE_CONFIG_PATH=DIR/prod KUBE_CTX=prod", PATH_VARIABLE),
-            (
-                "KUBE_CONFIG_PATHS=DIR/no:DIR/prod:DIR/admin:",
-                LIST_VARIABLE,
-            ),
-        ] {
-            let (variables, messages) = redirect(assignments);
-            assert_eq!(variables, [name], "{messages}");
-            assert!(messages.starts_with(name), "{messages}");
-        }
-    }
-
-    #[test]
-    fn ignores_unset_variables() {
-        assert_eq!(redirect("KUBE_CONFIG_PATH="), (vec![], String::new()));
-    }
-
-    #[test]
-    fn keeps_another_context() {
-        assert_unchanged("KUBE_CONFIG_PATH=DIR/admin", "context is admin");
-        assert_unchanged("KUBE_CONFIG_PATHS=DIR/admin:DIR/prod", "context is admin");
-    }
-
-    #[test]
-    fn keeps_another_server() {
-        assert_unchanged("KUBE_CONFIG_PATH=DIR/namesake", "https://other.test");
-    }
-
-    #[test]
-    fn keeps_overridden_context() {
-        assert_unchanged("KUBE_CONFIG_PATH=DIR/prod KUBE_CTX=admin", "KUBE_CTX");
-        assert_unchanged("KUBE_CONFIG_PATH=DIR/prod KUBE_HOST=other", "KUBE_HOST");
-    }
-
-    #[test]
-    fn keeps_kubeconfig_that_cannot_be_checked() {
-        assert_unchanged("KUBE_CONFIG_PATH=prod", "relative path");
-        assert_unchanged("KUBE_CONFIG_PATH=/dev/null", "regular files");
-        assert_unchanged("KUBE_CONFIG_PATH=DIR/broken", "cannot read");
-        assert_unchanged("KUBE_CONFIG_PATH=DIR/missing", "no current context");
-    }
-}
+mod tests;

@@ -1,8 +1,8 @@
-//! OpenTofu with Terraform's Kubernetes provider.
+//! OpenTofu with Terraform's Kubernetes provider, and kubectl with the same kubeconfig.
 
 use std::process::Command;
 
-use harness::client::machine::Machine;
+use harness::client::machine::{CommandOutput, Machine};
 use harness::system::paths::opentofu;
 use harness::system::process::write_atomically;
 use harness::system::test_dirs::TestDirs;
@@ -13,9 +13,17 @@ use super::tools::assert_works;
 
 static DIRS: TestDirs = TestDirs::new("terraform");
 
+const SUDO: &str = "kubectl gatepass sudo --reason=INC-42 --";
+
+/// Tests share the cluster, so each binding has a name of its own.
 fn grant_admin(world: &World, group: &str) {
+    let name = world
+        .dir
+        .file_name()
+        .expect("the test has a name")
+        .display();
     let binding =
-        format!("create clusterrolebinding {group} --clusterrole=cluster-admin --group={group}");
+        format!("create clusterrolebinding {name} --clusterrole=cluster-admin --group={group}");
     world
         .cluster
         .admin_ok(&binding.split(' ').collect::<Vec<_>>());
@@ -64,6 +72,19 @@ fn plan(machine: &Machine, provider: &Value, wrapper: &str) -> Command {
     tofu(wrapper, &["plan", "-no-color"])
 }
 
+/// Runs a script under `sudo`, with `KUBE_CONFIG_PATH` set. `$OWN` is the user's own kubeconfig.
+fn under_sudo(machine: &Machine, script: &str) -> CommandOutput {
+    let kubeconfig = machine.dir.join("kubeconfig");
+    let mut command = machine.command("env");
+    command
+        .args(SUDO.split(' '))
+        .args(["sh", "-ec", script])
+        .env("KUBE_CONFIG_PATH", &kubeconfig)
+        .env("OWN", &kubeconfig);
+
+    machine.run(&mut command)
+}
+
 /// Terraform does not tell the plugin which server it connects to.
 #[test]
 #[ignore = "extended: needs OpenTofu"]
@@ -103,14 +124,72 @@ fn plans_with_lent_access() {
 fn plans_with_the_role_from_sudo() {
     let (world, alice) = gateway_and_member("tofu-sudo");
     grant_admin(&world, "gatepass:sudo:terraform");
-    let mut plan = plan(
-        &alice,
-        &json!({}),
-        "kubectl gatepass sudo --reason=INC-42 --",
-    );
+    let mut plan = plan(&alice, &json!({}), SUDO);
     plan.env("KUBE_CONFIG_PATHS", alice.dir.join("kubeconfig"));
 
     let output = alice.run(&mut plan).expect_ok().stdout;
 
     assert!(output.contains("kube-system"), "{output}");
+}
+
+#[test]
+#[ignore = "extended: needs OpenTofu"]
+fn exec_block_gets_the_role_from_sudo() {
+    let (world, alice) = gateway_and_member("tofu-exec-sudo");
+    grant_admin(&world, "gatepass:sudo:terraform");
+    let provider = json!({"host": world.issuer.url, "exec": {
+        "api_version": "client.authentication.k8s.io/v1",
+        "command": "kubectl-gatepass",
+        "args": ["get-credential", "--issuer", world.issuer.url, "--gateway"],
+    }});
+    let mut plan = plan(&alice, &provider, SUDO);
+    plan.env("KUBE_CONFIG_PATH", alice.dir.join("kubeconfig"));
+
+    let output = alice.run(&mut plan).expect_ok().stdout;
+
+    assert!(output.contains("kube-system"), "{output}");
+}
+
+/// The API server stands for another cluster, and would refuse the role's token.
+#[test]
+#[ignore = "extended: needs OpenTofu"]
+fn provider_for_another_server_keeps_its_own_token() {
+    let (world, alice) = gateway_and_member("tofu-token");
+    let cluster = &world.cluster;
+    cluster.admin_ok(&["create", "namespace", "tofu"]);
+    cluster.admin_ok(&["create", "serviceaccount", "robot", "--namespace=tofu"]);
+    grant_admin(&world, "system:serviceaccounts:tofu");
+    let token = cluster.admin_ok(&["create", "token", "robot", "--namespace=tofu"]);
+
+    let provider = json!({
+        "host": cluster.url,
+        "cluster_ca_certificate": cluster.ca,
+        "token": token.trim(),
+    });
+    let mut plan = plan(&alice, &provider, SUDO);
+    plan.env("KUBE_CONFIG_PATH", alice.dir.join("kubeconfig"));
+
+    let output = alice.run(&mut plan).expect_ok().stdout;
+
+    assert!(output.contains("kube-system"), "{output}");
+}
+
+#[test]
+fn redirected_kubeconfig_needs_no_home_or_valid_settings() {
+    let (_world, alice) = gateway_and_member("tofu-sandbox");
+    let script = r#"env -i PATH="$PATH" GATEPASS_VERSION=1 \
+        kubectl --kubeconfig "$KUBE_CONFIG_PATH" auth whoami"#;
+
+    let identity = under_sudo(&alice, script).expect_ok().stdout;
+
+    assert!(identity.contains("gatepass:sudo:terraform"), "{identity}");
+}
+
+#[test]
+fn lend_withholds_the_role_from_a_program_with_a_scrubbed_environment() {
+    let (_world, alice) = gateway_and_member("tofu-nested");
+    let script = r#"KUBECONFIG="$OWN" kubectl gatepass lend --read -- \
+        env -i PATH="$PATH" kubectl --kubeconfig "$KUBE_CONFIG_PATH" auth whoami"#;
+
+    under_sudo(&alice, script).expect_refused(&["cannot use the role from `sudo`"]);
 }

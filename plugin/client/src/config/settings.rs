@@ -207,7 +207,7 @@ impl fmt::Display for IssuerUrl {
     }
 }
 
-const DEFAULT_PROFILE: &str = "default";
+pub const DEFAULT_PROFILE: &str = "default";
 
 /// The issuer and profile that a command selects. These override all other sources of settings.
 #[derive(Clone, Debug, Default)]
@@ -216,6 +216,18 @@ pub struct TargetOptions {
     /// A PEM file with the CA of the issuer's serving certificate.
     pub issuer_ca: Option<PathBuf>,
     pub profile: Option<String>,
+}
+
+impl TargetOptions {
+    /// The issuer that a flag or a variable names.
+    pub fn requested_issuer<'a>(&'a self, env: &'a Environment) -> Option<&'a str> {
+        self.issuer.as_deref().or(env.var("GATEPASS_ISSUER"))
+    }
+
+    /// The profile that a flag or a variable names.
+    pub fn requested_profile<'a>(&'a self, env: &'a Environment) -> Option<&'a str> {
+        self.profile.as_deref().or(env.var("GATEPASS_PROFILE"))
+    }
 }
 
 /// The merged settings of one command. They do not change after they are built.
@@ -311,9 +323,7 @@ impl Settings {
         file: ConfigFile,
     ) -> Result<Self, SettingsError> {
         let issuer = target
-            .issuer
-            .as_deref()
-            .or(env.var("GATEPASS_ISSUER"))
+            .requested_issuer(env)
             .or(extension.issuer.as_deref())
             .or(file.issuer.as_deref());
         let issuer = issuer.map(IssuerUrl::parse).transpose()?;
@@ -334,9 +344,7 @@ impl Settings {
         };
 
         let profile_name = target
-            .profile
-            .as_deref()
-            .or(env.var("GATEPASS_PROFILE"))
+            .requested_profile(env)
             .or(extension.profile.as_deref());
         let profile = parse_profile(profile_name.unwrap_or(DEFAULT_PROFILE))?;
 

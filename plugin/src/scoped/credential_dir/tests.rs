@@ -13,6 +13,7 @@ fn response(token: &str) -> CertificateResponse {
 
 fn populated_dir(original_context: &str, response: &CertificateResponse) -> CredentialDir {
     let spec = KubeconfigSpec {
+        kind: AccessKind::Delegation,
         source: &Context {
             name: original_context.into(),
             ..Context::default()

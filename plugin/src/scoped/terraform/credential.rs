@@ -1,0 +1,160 @@
+//! Decides whether a run of `get-credential` returns the credential of `lend` or `sudo`.
+
+use std::path::{Path, PathBuf};
+
+use gatepass_client::config::settings::{DEFAULT_PROFILE, Environment, read_text};
+use gatepass_client::error::{CommandError, Error};
+use gatepass_client::exec_credential::{ClientIdentity, ExecCredential, ExecInfo};
+use gatepass_client::os::clock::Clock;
+use gatepass_client::text::escape::Escaped;
+use gatepass_client::text::server::same_url;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use time::Duration;
+
+use super::{
+    DELEGATED_VARIABLE, DIRECTORY_VARIABLE, LIST_FILE, LIST_VARIABLE, PATH_FILE, PATH_VARIABLE,
+    Redirect, paths_in,
+};
+use crate::cli::GetCredentialArgs;
+use crate::kubernetes::target::declares_gateway;
+use crate::scoped::ancestor;
+use crate::scoped::credential_dir::{
+    AccessKind, CERTIFICATE_FILE, CredentialDirError, KEY_FILE, TOKEN_FILE,
+};
+
+const ACCESS_FILE: &str = "access.json";
+
+/// Terraform and OpenTofu set this for their providers.
+const PROVIDER_VARIABLE: &str = "TF_PLUGIN_MAGIC_COOKIE";
+
+/// How soon the client runs the plugin again, and so picks up a renewed token.
+const REREAD_INTERVAL: Duration = Duration::seconds(15);
+
+/// What a directory's credential is for. After an upgrade, a later plugin reads this.
+#[derive(Deserialize, Serialize)]
+struct Access {
+    kind: AccessKind,
+    server: String,
+    issuer: String,
+    profile: String,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum AccessError {
+    #[error(
+        "the access from `kubectl gatepass lend` or `sudo` has ended, or its directory is \
+         unavailable: {}",
+        Escaped(.0)
+    )]
+    Ended(String),
+    #[error(
+        "this program runs under `kubectl gatepass lend`, so it cannot use the role from `sudo`"
+    )]
+    RoleUnderLend,
+}
+
+impl CommandError for AccessError {
+    fn hint(&self) -> Option<String> {
+        Some(match self {
+            Self::Ended(_) => format!(
+                "run that command again, with your own kubeconfig in {PATH_VARIABLE} or \
+                 {LIST_VARIABLE}"
+            ),
+            Self::RoleUnderLend => "start `lend` outside the `sudo` shell".into(),
+        })
+    }
+}
+
+pub(super) fn record_access(redirect: &Redirect<'_>) -> Result<(), CredentialDirError> {
+    let access = Access {
+        kind: redirect.spec.kind,
+        server: redirect.spec.source.cluster.server().into(),
+        issuer: redirect.issuer.into(),
+        profile: redirect.profile.into(),
+    };
+    redirect.dir.write(ACCESS_FILE, &json!(access).to_string())
+}
+
+/// Returns the client's request and the scoped credential for it. `None` means that the request is
+/// for the user's own credential, which a program under `lend` is then refused.
+pub fn scoped_credential(
+    command: &GetCredentialArgs,
+    env: &Environment,
+    clock: &dyn Clock,
+) -> Result<Option<(ExecInfo, ExecCredential)>, Error> {
+    let entry_dir = env.var(DIRECTORY_VARIABLE).map(PathBuf::from);
+    let is_generated_entry = entry_dir.is_some();
+    let dir = entry_dir.or_else(|| provider_dir(env));
+    let (Some(dir), Some(request)) = (dir, env.var("KUBERNETES_EXEC_INFO")) else {
+        return Ok(None);
+    };
+    let request = ExecInfo::parse(request)?;
+    let server = request.cluster.server.as_deref();
+
+    // A provider that runs the user's entry despite `KUBE_CONFIG_PATH` has selected it on purpose.
+    // A list also falls back to that entry once the directory is gone, which must fail below.
+    let is_users_entry = !is_generated_entry && server.is_some();
+    if is_users_entry && env.var(PATH_VARIABLE).is_some() {
+        return Ok(None);
+    }
+    let access = Access::read(&dir)?;
+
+    let is_for_gateway = match server {
+        Some(server) => is_generated_entry && same_url(server, &access.server),
+        // A provider's `exec` block does not report its server. Neither do most other libraries,
+        // but they would not send the token together with the certificate.
+        None => !is_generated_entry && request.is_client_go && declares_gateway(command, env),
+    };
+    if !is_for_gateway || !access.has_issuer_and_profile(command, env) {
+        return Ok(None);
+    }
+    if access.kind == AccessKind::Role && is_under_lend(env) {
+        return Err(AccessError::RoleUnderLend.into());
+    }
+
+    let credential = ExecCredential {
+        identity: Some(ClientIdentity {
+            certificate: read_file(&dir, CERTIFICATE_FILE)?,
+            key: read_file(&dir, KEY_FILE)?.into(),
+        }),
+        token: Some(read_file(&dir, TOKEN_FILE)?),
+        expires: clock.now() + REREAD_INTERVAL,
+    };
+    Ok(Some((request, credential)))
+}
+
+impl Access {
+    fn read(dir: &Path) -> Result<Self, AccessError> {
+        serde_json::from_str(&read_file(dir, ACCESS_FILE)?)
+            .map_err(|_| AccessError::Ended(format!("{ACCESS_FILE} is not valid")))
+    }
+
+    fn has_issuer_and_profile(&self, command: &GetCredentialArgs, env: &Environment) -> bool {
+        let options = command.target.options();
+        let issuer = options.requested_issuer(env).unwrap_or_default();
+        let profile = options.requested_profile(env).unwrap_or(DEFAULT_PROFILE);
+
+        same_url(issuer, &self.issuer) && profile == self.profile
+    }
+}
+
+/// The credential directory, if the caller is a provider whose variable is still redirected.
+fn provider_dir(env: &Environment) -> Option<PathBuf> {
+    env.var(PROVIDER_VARIABLE)?;
+
+    let paths = paths_in(PATH_VARIABLE, env).or_else(|| paths_in(LIST_VARIABLE, env))?;
+    let generated = paths
+        .iter()
+        .find(|path| path.ends_with(PATH_FILE) || path.ends_with(LIST_FILE))?;
+    generated.parent().map(Path::to_owned)
+}
+
+/// A program may lose either its environment or its ancestors.
+fn is_under_lend(env: &Environment) -> bool {
+    env.var(DELEGATED_VARIABLE) == Some("true") || ancestor::refuse_descendant().is_err()
+}
+
+fn read_file(dir: &Path, name: &str) -> Result<String, AccessError> {
+    read_text(&dir.join(name)).map_err(|error| AccessError::Ended(error.to_string()))
+}
