@@ -112,6 +112,13 @@ pub fn own_names(log: &str, kit: &Kit) -> BTreeSet<Name> {
     parse_entries(log).flatten().filter_map(own_name).collect()
 }
 
+/// Whether the log's owner created this kit.
+pub fn has_created(log: &str, kit: &Kit) -> bool {
+    parse_entries(log)
+        .flatten()
+        .any(|entry| matches!(entry.event, Event::Made { kit: hash, .. } if hash == kit.hash()))
+}
+
 /// A chronological report of one or more logs.
 #[derive(Debug, Default)]
 pub struct Report {

@@ -25,6 +25,7 @@ pub struct KitHealth {
     pub drills: BTreeMap<Name, OffsetDateTime>,
     /// The names under which the user has taken part in ceremonies, according to the local log.
     own_names: BTreeSet<Name>,
+    was_created_here: bool,
     /// Empty if no server was probed.
     pub readiness: Readiness,
 }
@@ -88,6 +89,7 @@ pub fn check_offline(paths: &Paths) -> Result<Vec<KitHealth>, BreakGlassError> {
             .as_ref()
             .map(|kit| log::own_names(&log, kit))
             .unwrap_or_default(),
+        was_created_here: kit.as_ref().is_ok_and(|kit| log::has_created(&log, kit)),
         path,
         kit: kit.map_err(|error| error.to_string()),
         readiness: Readiness::default(),
@@ -117,6 +119,20 @@ impl KitHealth {
     pub fn findings_for_user(&self, paths: &Paths, now: OffsetDateTime) -> Vec<Finding> {
         let reminder = self.own_drill_reminder(paths, now);
         reminder.into_iter().chain(self.problems(now)).collect()
+    }
+
+    /// Also warns the kit's creator if nobody has drilled recently. Holders get no reminder until
+    /// they have used their share, so an untested kit would otherwise look ready to everyone.
+    pub fn findings_for_doctor(&self, paths: &Paths, now: OffsetDateTime) -> Vec<Finding> {
+        let is_tested = self
+            .drills
+            .keys()
+            .any(|holder| self.has_recent_drill(holder, now));
+        if self.was_created_here && !is_tested {
+            return self.findings(now);
+        }
+
+        self.findings_for_user(paths, now)
     }
 
     fn own_drill_reminder(&self, paths: &Paths, now: OffsetDateTime) -> Option<Finding> {
@@ -221,6 +237,7 @@ impl KitHealth {
 
 #[cfg(test)]
 pub(crate) mod tests {
+    use gatepass_break_glass::event::Event;
     use gatepass_break_glass::kit::{Holder, Server};
     use gatepass_ceremony::encryption::parse_recipients;
     use gatepass_ceremony::keygen::{KitSpec, generate};
@@ -268,6 +285,7 @@ pub(crate) mod tests {
             kit: Ok(kit()),
             drills: ["alice", "bob"].map(|holder| (name(holder), NOW)).into(),
             own_names: BTreeSet::new(),
+            was_created_here: false,
             readiness: Readiness::default(),
         };
         let findings = |health: &KitHealth, days| {
@@ -332,5 +350,27 @@ pub(crate) mod tests {
 
             assert_eq!(findings.len(), reminders, "{holder}: {findings:?}");
         }
+    }
+
+    #[test]
+    fn doctor_warns_only_the_creator_until_somebody_drills() {
+        let home = FakeHome::new(UNREACHABLE_URL, true);
+        let kit = kit();
+        KitStore::new(&home.paths).save(&kit).unwrap();
+        let load = || check_offline(&home.paths).unwrap().remove(0);
+        assert_eq!(load().findings_for_doctor(&home.paths, NOW).len(), 0);
+
+        let event = Event::Made {
+            kit: kit.hash(),
+            cluster: "prod".into(),
+        };
+        let line = log::Entry { time: NOW, event }.to_json_line();
+        log_file::append(&log_file::path(&home.paths), &line).unwrap();
+        let mut health = load();
+        let findings = health.findings_for_doctor(&home.paths, NOW);
+        assert!(findings[0].message.ends_with("in a drill yet: alice, bob"));
+
+        health.drills.insert(name("bob"), NOW);
+        assert_eq!(health.findings_for_doctor(&home.paths, NOW).len(), 0);
     }
 }

@@ -35,7 +35,7 @@ pub(super) fn check(
     }
 
     for health in kit_statuses {
-        let findings = health.findings_for_user(paths, now);
+        let findings = health.findings_for_doctor(paths, now);
         if let Ok(kit) = &health.kit {
             match health.readiness.missing_context.clone() {
                 Some(problem) => {
