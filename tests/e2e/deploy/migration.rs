@@ -9,12 +9,12 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use guide::Flags;
-use harness::system::panics::CheckedOutput as _;
 use harness::client::machine::{Machine, groups, kubeconfig};
 use harness::idp::Idp;
 use harness::issuer::exchange::ManualLogin;
 use harness::issuer::{Issuer, IssuerSetup};
 use harness::kubernetes::cluster::Cluster;
+use harness::system::panics::CheckedOutput as _;
 use harness::system::paths::{binary, control_plane, unix_time};
 use harness::system::process::{combined_output, until};
 use harness::system::test_dirs::TestDirs;
