@@ -85,11 +85,16 @@ pub fn scoped_credential(
 ) -> Result<Option<(ExecInfo, ExecCredential)>, Error> {
     let entry_dir = env.var(DIRECTORY_VARIABLE).map(PathBuf::from);
     let is_generated_entry = entry_dir.is_some();
-    let dir = entry_dir.or_else(|| provider_dir(env));
-    let (Some(dir), Some(request)) = (dir, env.var("KUBERNETES_EXEC_INFO")) else {
+    let Some(dir) = entry_dir.or_else(|| provider_dir(env)) else {
         return Ok(None);
     };
-    let request = ExecInfo::parse(request)?;
+
+    let request = match env.var("KUBERNETES_EXEC_INFO") {
+        Some(request) => ExecInfo::parse(request)?,
+        // The Node.js client does not set the variable.
+        None if is_generated_entry => ExecInfo::for_direct_run(),
+        None => return Ok(None),
+    };
     let server = request.cluster.server.as_deref();
 
     // A provider that runs the user's entry despite `KUBE_CONFIG_PATH` has selected it on purpose.
@@ -102,9 +107,11 @@ pub fn scoped_credential(
 
     let is_for_gateway = match server {
         Some(server) => is_generated_entry && same_url(server, &access.server),
-        // A provider's `exec` block does not report its server. Neither do most other libraries,
-        // but they would not send the token together with the certificate.
-        None => !is_generated_entry && request.is_client_go && declares_gateway(command, env),
+        // Most other libraries do not report the server, and take it from the entry's context. The
+        // Node.js client also passes the entry's variable on to the entries that it runs later.
+        None if is_generated_entry => !request.is_client_go && command.gateway,
+        // A provider's `exec` block does not report its server either.
+        None => request.is_client_go && declares_gateway(command, env),
     };
     if !is_for_gateway || !access.has_issuer_and_profile(command, env) {
         return Ok(None);

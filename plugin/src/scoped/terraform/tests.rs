@@ -351,6 +351,35 @@ fn entry_gets_the_credential_only_for_the_selected_server() {
 }
 
 #[test]
+fn entry_serves_a_library_that_does_not_report_its_server() {
+    let without_cluster = r#"{"apiVersion": "client.authentication.k8s.io/v1", "spec": {}}"#;
+
+    for scoped in [sudo(WITH_PATH), lend(WITH_PATH)] {
+        for info in ["", without_cluster] {
+            let request = scoped.entry(None).with("KUBERNETES_EXEC_INFO", info);
+            assert_eq!(request.token().unwrap(), TOKEN);
+        }
+    }
+}
+
+#[test]
+fn entry_for_another_server_gains_nothing_from_an_inherited_directory() {
+    let scoped = sudo(WITH_PATH);
+
+    for args in [
+        "get-credential --issuer https://prod.test",
+        "get-credential --issuer https://other.test --gateway",
+    ] {
+        let request = scoped
+            .client_go(args, None)
+            .with("KUBERNETES_EXEC_INFO", "")
+            .with(DIRECTORY_VARIABLE, scoped.dir.path().to_str().unwrap());
+
+        assert_eq!(request.token(), None, "{args}");
+    }
+}
+
+#[test]
 fn client_picks_up_a_renewed_token() {
     let scoped = lend(WITH_PATH);
     let request = scoped.entry(Some(PROD));
