@@ -14,7 +14,7 @@ use gatepass_client::error::Error;
 use gatepass_client::oidc::account_name;
 use gatepass_client::os::clock::from_rfc3339;
 use gatepass_client::session::Session;
-use gatepass_client::store::Store;
+use gatepass_client::store::{Store, StoreError};
 use gatepass_client::text::escape::Escaped;
 use serde::Serialize;
 use time::format_description::well_known::Rfc3339;
@@ -181,14 +181,18 @@ fn build_row(
         state: SessionState::Unusable(reason),
         ..SessionRow::default()
     };
+    let unknown = |error: StoreError| unusable(format!("unknown: {error}; next: {}", error.hint()));
     let session = match stored_session(store, &session_entry, now) {
         Ok((Some(session), stored_in)) => SessionRow {
             stored_in,
             ..session_row(&session, cached.as_ref(), trusted, &attempts, now)
         },
         Ok((None, Some(_))) => unusable("unreadable; the next login replaces it".into()),
-        Ok((None, None)) => SessionRow::default(),
-        Err(error) => unusable(format!("unknown: {error}; next: {}", error.hint())),
+        Ok((None, None)) => match store.check_keyring_started() {
+            Ok(()) => SessionRow::default(),
+            Err(error) => unknown(error),
+        },
+        Err(error) => unknown(error),
     };
 
     let credential = cached

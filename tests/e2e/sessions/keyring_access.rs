@@ -175,6 +175,30 @@ fn login_lasts_if_the_keyring_never_starts() {
 }
 
 #[test]
+fn status_names_a_keyring_that_does_not_start() {
+    let (_world, alice) = due_for_refresh("status");
+    alice.start_keyring_outage();
+
+    let rows = alice.gatepass(&["status", "-o", "json"]).json();
+
+    let state = rows[0]["session"]["state"].to_string();
+    assert!(state.contains("did not start in time"), "{state}");
+}
+
+#[test]
+fn script_waits_only_once_for_the_keyring_after_a_logout() {
+    let (_world, alice) = due_for_refresh("logged-out");
+    alice.gatepass(&["logout"]).expect_ok();
+    alice.start_keyring_outage();
+
+    let (output, calls) = alice.bus_calls(|| alice.kubectl(&["get", "--raw", "/api"]));
+
+    output.expect_refused(&["did not start in time"]);
+    let attempts = calls.iter().filter(|method| *method == "OpenSession");
+    assert_eq!(attempts.count(), 2, "only the first read waits: {calls:?}");
+}
+
+#[test]
 fn logout_fails_until_the_keyring_has_started() {
     let (world, alice) = due_for_refresh("logout");
     alice.start_keyring_outage();

@@ -21,7 +21,8 @@ pub async fn once(need: LoginNeed<'_>) -> Result<LoggedIn<'_>, Error> {
     let ctx = &need.ctx;
     let started = ctx.clock.now();
     // A slow keyring may hold a session. Wait before locking, so that processes wait in parallel.
-    let has_keyring_recovered = ctx.store.recovers_from_timeout(&ctx.session_entry());
+    let has_keyring_recovered =
+        !would_undo_logout(ctx) && ctx.store.recovers_from_timeout(&ctx.session_entry());
     let lock = lock_login(ctx, None).await?;
 
     // Wait for any renewal in progress, which may make the login unnecessary: another process may
