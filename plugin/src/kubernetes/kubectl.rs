@@ -177,6 +177,10 @@ async fn execute(kubectl: &mut Command, show: Show) -> Result<Output, KubectlErr
 }
 
 /// Whether the kubectl in PATH is a script, which may open the terminal to ask a question.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "kubectl is started from the PATH of this process"
+)]
 fn is_script() -> bool {
     let search_path = var_os("PATH").unwrap_or_default();
     let file = split_paths(&search_path).find_map(|dir| File::open(dir.join("kubectl")).ok());

@@ -5,7 +5,8 @@ use std::io::{BufRead as _, BufReader, Lines};
 use std::path::PathBuf;
 use std::process::{ChildStdout, Stdio};
 
-use super::{Machine, command_output};
+use super::Machine;
+use crate::system::panics::CheckedOutput as _;
 use crate::system::process::{ManagedProcess, StopSignal, until, write_atomically};
 
 const BUS: &str = "org.freedesktop.DBus";
@@ -105,7 +106,7 @@ impl Machine {
         let mut command = self.command("dbus-send");
         command.args(["--print-reply", &format!("--dest={destination}")]);
 
-        let output = command_output(command.args(arguments.split(' ')));
+        let output = command.args(arguments.split(' ')).checked_output();
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
