@@ -114,7 +114,7 @@ fn failed_check_exits_nonzero_with_remedy() {
         .unwrap();
     assert!(
         line.contains("context prod: its user also has a token")
-            && line.contains("; next: remove it"),
+            && line.contains("; next: remove `token`"),
         "{text}"
     );
     assert!(
