@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use harness::net::http::{Http, runtime};
 use harness::net::tls::client_config;
-use harness::system::process::until;
+use harness::system::process::{HANG_TIMEOUT, until};
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;
 use reqwest::Response;
@@ -253,14 +253,15 @@ fn malformed_request_does_not_close_other_watches() {
     tls.alpn_protocols = vec![b"h2".to_vec()];
     let tls = ClientConnection::new(Arc::new(tls), "localhost".try_into().expect("a name"));
     let tcp = TcpStream::connect(("127.0.0.1", issuer.direct_port())).expect("a connection");
+    tcp.set_read_timeout(Some(HANG_TIMEOUT))
+        .expect("a valid timeout");
     let mut bobs_stream = StreamOwned::new(tls.expect("a client"), tcp);
     let request = uncompressed_http2(&[
         (":method", b"GET"),
         (":scheme", b"https"),
         (":authority", b"localhost"),
         (":path", b"/version?watch=true"),
-        // The gateway's HTTP/2 library accepts this header name, but the API server's does not. If
-        // another header frame follows, the API server closes the connection.
+        // If another header frame follows this invalid name, the API server closes the connection.
         ("a\"b", b""),
         // The gateway's header compression expands this value to 270 KB, which needs more than one
         // frame.
@@ -269,14 +270,15 @@ fn malformed_request_does_not_close_other_watches() {
         // its place.
         ("authorization", token.as_bytes()),
     ]);
-    bobs_stream
-        .write_all(&request)
-        .and_then(|()| bobs_stream.flush())
-        .expect("the request is sent");
-    until("the request was forwarded", || {
-        let mut records = issuer.audit().into_iter();
-        records.find(|record| record["event"] == "gateway.passed" && record["username"] == "bob")
-    });
+
+    // The gateway closes Bob's connection, possibly before he has sent the whole request.
+    let _ = bobs_stream.write_all(&request);
+    let _ = std::io::copy(&mut bobs_stream, &mut std::io::sink());
+
+    let mut records = issuer.audit().into_iter();
+    assert!(
+        !records.any(|record| record["event"] == "gateway.passed" && record["username"] == "bob")
+    );
     alice.assert_each_sees_change(&mut watches);
 }
 

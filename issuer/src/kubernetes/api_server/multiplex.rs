@@ -84,7 +84,7 @@ pub(super) fn may_share(request: &Request<Body>) -> bool {
         && request.headers().keys().all(is_safe_header_name)
 }
 
-/// Whether a header name is safe to send on a shared connection. h2 accepts some names that Go's
+/// Whether a header name is safe to send on a shared connection. h2 may accept names that Go's
 /// server rejects, possibly by closing the whole connection. See `readMetaFrame` in
 /// golang.org/x/net/http2.
 fn is_safe_header_name(name: &HeaderName) -> bool {
