@@ -191,7 +191,8 @@ fn script_waits_only_once_for_the_keyring_after_a_logout() {
     alice.gatepass(&["logout"]).expect_ok();
     alice.start_keyring_outage();
 
-    let (output, calls) = alice.bus_calls(|| alice.kubectl(&["get", "--raw", "/api"]));
+    let (output, calls) =
+        alice.bus_calls(|| alice.kubectl_without_terminal(&["get", "--raw", "/api"]));
 
     output.expect_refused(&["did not start in time"]);
     let attempts = calls.iter().filter(|method| *method == "OpenSession");
