@@ -180,7 +180,7 @@ pub(super) fn client(
         impersonate_user_extra: Some(extra.collect()),
         ..AuthInfo::default()
     };
-    Ok(api_server.impersonating(user)?.into_client())
+    Ok(api_server.impersonating(&user)?.into_client())
 }
 
 /// The distinct keys of `claimMappings.extra`.

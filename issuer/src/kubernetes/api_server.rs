@@ -8,6 +8,7 @@
 mod batch;
 mod dedicated;
 mod expiring;
+mod impersonation;
 mod multiplex;
 mod read_ahead;
 mod sampling;
@@ -24,15 +25,16 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::uri::InvalidUri;
-use axum::http::{Request, Response, StatusCode, Uri};
+use axum::http::{Request, Response, StatusCode};
 pub(crate) use batch::batched;
 use gatepass_http::connector::proxy_from_environment;
 use gatepass_http::{CONNECT_TIMEOUT, tls};
 use hyper_util::client::legacy as client;
+use impersonation::ImpersonationHeaders;
 use k8s_openapi::apimachinery::pkg::version::Info;
 use kube::Config;
 use kube::client::ConfigExt as _;
-use kube::client::middleware::{AuthLayer, ExtraHeadersLayer};
+use kube::client::middleware::AuthLayer;
 use kube::config::{
     AuthInfo, Cluster as KubeconfigCluster, KubeConfigOptions, Kubeconfig, KubeconfigError,
 };
@@ -71,7 +73,7 @@ pub(crate) struct Endpoint {
     server_name: ServerName<'static>,
     /// The service account token is rotated while the issuer runs, and this layer reloads it.
     auth: Option<AuthLayer>,
-    extra_headers: ExtraHeadersLayer,
+    impersonation: ImpersonationHeaders,
     transport: Arc<Transport>,
 }
 
@@ -82,7 +84,7 @@ impl Endpoint {
         Ok(Self {
             config: config.clone(),
             auth: config.auth_layer()?,
-            extra_headers: config.extra_headers_layer()?,
+            impersonation: ImpersonationHeaders::new(&config.auth_info)?,
             transport: Arc::new(Transport::new(config, &tls, &server_name)),
             tls,
             server_name,
@@ -96,8 +98,10 @@ impl Endpoint {
             Box::pin(async move { transport.send(request).await })
         });
 
+        let impersonation = self.impersonation.clone();
         let service = option_layer(self.auth.as_ref()).layer(service);
-        let service = self.extra_headers.layer(service);
+        let service =
+            service.map_request(move |request: Request<Body>| impersonation.add_to(request));
         let service = self.config.base_uri_layer().layer(service);
         ApiServer(BoxCloneSyncService::new(service))
     }
@@ -129,12 +133,11 @@ impl ApiServer {
 
     /// A client with the same credentials and connections, which sends the impersonation settings
     /// of `user`.
-    pub(crate) fn impersonating(&self, user: AuthInfo) -> Result<Self, kube::Error> {
-        // kube builds these headers only from a whole configuration.
-        let mut config = Config::new(Uri::default());
-        config.auth_info = user;
+    pub(crate) fn impersonating(&self, user: &AuthInfo) -> Result<Self, kube::Error> {
+        let headers = ImpersonationHeaders::new(user)?;
+        let add_headers = move |request: Request<Body>| headers.add_to(request);
 
-        let service = config.extra_headers_layer()?.layer(self.0.clone());
+        let service = self.0.clone().map_request(add_headers);
         Ok(Self(BoxCloneSyncService::new(service)))
     }
 

@@ -28,11 +28,11 @@ pub(crate) fn acceptor_and_ca() -> (TlsAcceptor, String) {
 
 /// Reads the request line and headers of an HTTP/1.1 request.
 pub(crate) async fn read_head(stream: &mut (impl AsyncRead + Unpin)) -> String {
-    let mut head = String::new();
-    while !head.ends_with("\r\n\r\n") {
-        head.push(stream.read_u8().await.unwrap().into());
+    let mut head = Vec::new();
+    while !head.ends_with(b"\r\n\r\n") {
+        head.push(stream.read_u8().await.unwrap());
     }
-    head
+    String::from_utf8(head).unwrap()
 }
 
 /// Until the result is dropped, a blocking task keeps a paused clock from skipping ahead during

@@ -89,6 +89,52 @@ async fn trusts_self_signed_certificate_only_if_pinned() {
     assert!(error.contains("not valid for name"), "{error}");
 }
 
+/// The attributes that the server is asked to impersonate, if the kubeconfig sets all of them.
+async fn impersonated_attributes(request: Builder) -> Vec<String> {
+    let (tls, ca) = acceptor_and_ca();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("https://{}", listener.local_addr().unwrap());
+    let mut config = anonymous_config(&url, Some(&ca)).unwrap();
+    let user =
+        "{as: jörg, as-uid: ü1, as-groups: [dev, 運用], as-user-extra: {a.test/site: [Köln]}}";
+    config.auth_info = serde_saphyr::from_str(user).unwrap();
+
+    let api_server = ApiServer::new(&config).unwrap();
+    let request = request.body(Body::empty()).unwrap();
+    tokio::spawn(async move { api_server.send(request).await });
+    let (stream, _) = listener.accept().await.unwrap();
+    let head = read_head(&mut tls.accept(stream).await.unwrap()).await;
+
+    let mut attributes: Vec<_> = head
+        .lines()
+        .filter_map(|line| line.strip_prefix("impersonate-"))
+        .map(str::to_owned)
+        .collect();
+    attributes.sort_unstable();
+    attributes
+}
+
+#[tokio::test]
+async fn forwarded_user_gets_none_of_the_kubeconfigs_attributes() {
+    let request = Request::get("/").header("impersonate-user", "carol");
+
+    assert_eq!(impersonated_attributes(request).await, ["user: carol"]);
+}
+
+#[tokio::test]
+async fn impersonates_the_kubeconfigs_user_in_utf_8() {
+    assert_eq!(
+        impersonated_attributes(Request::get("/")).await,
+        [
+            "extra-a.test%2fsite: Köln",
+            "group: dev",
+            "group: 運用",
+            "uid: ü1",
+            "user: jörg"
+        ]
+    );
+}
+
 /// Sends a request through an HTTPS proxy that has a password. Returns the proxy's connection.
 async fn send_through_https_proxy(
     url: &str,
