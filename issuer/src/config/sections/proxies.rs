@@ -57,10 +57,29 @@ fn network<'de, D: Deserializer<'de>>(deserializer: D) -> Result<IpNet, D::Error
         would let any client choose its address";
     values::parse_string(deserializer, expected, |text| {
         let single_address = || text.parse::<IpAddr>().ok().map(IpNet::from);
-        let network = text.parse().ok().or_else(single_address)?;
+        let network = text
+            .parse()
+            .ok()
+            .or_else(single_address)
+            .or_else(|| zero_padded_range(text))?;
         // Reject IPv4-mapped IPv6 ranges. They would never match, because such peer addresses are
         // converted to IPv4 before the comparison.
         let is_canonical = network.addr() == network.addr().to_canonical();
         (network.prefix_len() > 0 && is_canonical).then_some(network)
     })
+}
+
+/// Parses an IPv4 range such as `10.010.0.0/16`, which ipnet refuses. The numbers are decimal, as
+/// they are for Kubernetes.
+fn zero_padded_range(text: &str) -> Option<IpNet> {
+    let number = |digits: &str| {
+        let is_plain = digits.len() <= 3 && !digits.starts_with('+');
+        digits.parse::<u8>().ok().filter(|_| is_plain)
+    };
+
+    let (address, prefix) = text.split_once('/')?;
+    let octets: Option<Vec<u8>> = address.split('.').map(number).collect();
+    let octets: [u8; 4] = octets?.try_into().ok()?;
+
+    IpNet::new(octets.into(), number(prefix)?).ok()
 }

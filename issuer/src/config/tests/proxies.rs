@@ -4,6 +4,7 @@ use serde_json::json;
 
 use super::*;
 use crate::ca::pki;
+use crate::config::sections::proxies::ProxyProtocol;
 
 /// Loads the output of `init` with a gateway behind a terminating proxy, after applying `change`.
 fn load(fixture: &Fixture, change: impl FnOnce(&mut Value)) -> Result<RuntimeConfig, String> {
@@ -90,6 +91,15 @@ fn gateway_behind_terminating_proxy_needs_bearer_tokens() {
 }
 
 #[test]
+fn leading_zeros_in_a_range_are_decimal() {
+    let parse = |range| -> ProxyProtocol {
+        serde_json::from_value(json!({"trustedProxies": [range]})).unwrap()
+    };
+
+    assert_eq!(parse("010.020.000.0/16"), parse("10.20.0.0/16"));
+}
+
+#[test]
 fn rejects_unusable_proxy_lists() {
     let fixture = Fixture::new();
     for section in ["proxyProtocol", "terminatingProxy"] {
@@ -98,6 +108,10 @@ fn rejects_unusable_proxy_lists() {
             json!([]),
             json!("10.0.0.1"),
             json!(["0.0.0.0/0"]),
+            json!(["00.0.0.0/00"]),
+            json!(["10.01.0/16"]),
+            json!(["0177.0.0.1/32"]),
+            json!(["+10.0.0.0/16"]),
             json!(["10.0.0.1", "::/0"]),
             json!(["10.0.0.0/33"]),
             json!(["::ffff:10.0.0.1"]),
