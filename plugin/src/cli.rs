@@ -275,6 +275,10 @@ pub struct GetCredentialArgs {
     /// Print the credential in this form, regardless of the calling program
     #[arg(long, value_enum, value_name = "FORM")]
     pub credential: Option<CredentialForm>,
+    /// The credential directory of `lend` or `sudo`, in the kubeconfig that they give Terraform
+    // Not a variable, which the Node.js client would pass on to the entries that it runs later.
+    #[arg(long, hide = true, value_name = "DIRECTORY")]
+    pub scoped_dir: Option<PathBuf>,
 }
 
 /// Values of `get-credential --credential`.

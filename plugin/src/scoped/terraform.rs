@@ -31,10 +31,8 @@ const OVERRIDES: [&str; 3] = ["KUBE_HOST", "KUBE_CTX_CLUSTER", "KUBE_CTX_AUTH_IN
 const PATH_FILE: &str = "gatepass-scoped-config-path";
 const LIST_FILE: &str = "gatepass-scoped-config-paths";
 
-// These names must not begin with `GATEPASS_`, because released plugins refuse unknown ones.
-/// The credential directory. Only the generated kubeconfig's user entry sets it.
-const DIRECTORY_VARIABLE: &str = "KUBECTL_GATEPASS_CREDENTIAL_DIR";
-/// Is `true` under `lend`, also in a process that has detached from it.
+/// Is `true` under `lend`, also in a process that has detached from it. The name must not begin
+/// with `GATEPASS_`, because released plugins refuse unknown ones.
 const DELEGATED_VARIABLE: &str = "KUBECTL_GATEPASS_DELEGATED";
 
 /// Why Terraform may not be using the selected context.

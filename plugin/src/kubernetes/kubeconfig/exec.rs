@@ -54,6 +54,7 @@ impl Exec {
             },
             gateway: self.args.iter().any(|arg| arg == GATEWAY_FLAG),
             credential: None,
+            scoped_dir: None,
         })
     }
 

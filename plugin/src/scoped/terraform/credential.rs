@@ -13,8 +13,7 @@ use serde_json::json;
 use time::Duration;
 
 use super::{
-    DELEGATED_VARIABLE, DIRECTORY_VARIABLE, LIST_FILE, LIST_VARIABLE, PATH_FILE, PATH_VARIABLE,
-    Redirect, paths_in,
+    DELEGATED_VARIABLE, LIST_FILE, LIST_VARIABLE, PATH_FILE, PATH_VARIABLE, Redirect, paths_in,
 };
 use crate::cli::GetCredentialArgs;
 use crate::kubernetes::target::declares_gateway;
@@ -83,7 +82,7 @@ pub fn scoped_credential(
     env: &Environment,
     clock: &dyn Clock,
 ) -> Result<Option<(ExecInfo, ExecCredential)>, Error> {
-    let entry_dir = env.var(DIRECTORY_VARIABLE).map(PathBuf::from);
+    let entry_dir = command.scoped_dir.clone();
     let is_generated_entry = entry_dir.is_some();
     let Some(dir) = entry_dir.or_else(|| provider_dir(env)) else {
         return Ok(None);
@@ -107,9 +106,8 @@ pub fn scoped_credential(
 
     let is_for_gateway = match server {
         Some(server) => is_generated_entry && same_url(server, &access.server),
-        // Most other libraries do not report the server, and take it from the entry's context. The
-        // Node.js client also passes the entry's variable on to the entries that it runs later.
-        None if is_generated_entry => !request.is_client_go && command.gateway,
+        // Most other libraries do not report the server, and take it from the entry's context.
+        None if is_generated_entry => !request.is_client_go,
         // A provider's `exec` block does not report its server either.
         None => request.is_client_go && declares_gateway(command, env),
     };

@@ -8,7 +8,7 @@ use gatepass_api::kubeconfig::{EXTENSION, GATEWAY_FLAG};
 use gatepass_client::text::document;
 use serde_json::{Value, json};
 
-use super::{DIRECTORY_VARIABLE, Redirect};
+use super::Redirect;
 use crate::kubernetes::kubeconfig::{Context, effective_entries, extension};
 
 const COMMAND: &str = "/user/exec/command";
@@ -36,15 +36,15 @@ pub(super) fn build(redirect: &Redirect<'_>, current: &Context) -> io::Result<Va
     let user = format!("gatepass:{}", spec.name);
     let exec = json!({
         "apiVersion": "client.authentication.k8s.io/v1",
-        // A shim in `PATH` could start an older plugin, which would ignore the variable.
+        // A shim in `PATH` could start an older plugin, which lacks `--scoped-dir`.
         "command": current_exe()?.to_string_lossy(),
         "args": [
             "get-credential",
             format!("--issuer={}", redirect.issuer),
             format!("--profile={}", redirect.profile),
             GATEWAY_FLAG,
+            format!("--scoped-dir={}", redirect.dir.path().display()),
         ],
-        "env": [{"name": DIRECTORY_VARIABLE, "value": redirect.dir.path().to_string_lossy()}],
         "provideClusterInfo": true,
         "interactiveMode": "Never",
     });

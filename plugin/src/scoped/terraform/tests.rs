@@ -143,9 +143,11 @@ impl Scoped {
     fn entry(&self, server: Option<&str>) -> Request {
         let exec = &self.generated_file()["users"][0]["user"]["exec"];
         let args: Vec<String> = serde_json::from_value(exec["args"].clone()).unwrap();
-        let [name, value] = ["name", "value"].map(|key| exec["env"][0][key].as_str().unwrap());
 
-        self.client_go(&args.join(" "), server).with(name, value)
+        Request {
+            args: args.into_iter().map(OsString::from).collect(),
+            ..self.client_go("", server)
+        }
     }
 
     fn provider(&self, args: &str, server: Option<&str>) -> Request {
@@ -362,21 +364,17 @@ fn entry_serves_a_library_that_does_not_report_its_server() {
     }
 }
 
+/// The Node.js client passes an entry's variables on to the entries that it runs later.
 #[test]
-fn entry_for_another_server_gains_nothing_from_an_inherited_directory() {
+fn users_own_entry_inherits_nothing_from_the_generated_one() {
     let scoped = sudo(WITH_PATH);
+    let exec = &scoped.generated_file()["users"][0]["user"]["exec"];
+    assert_eq!(exec["env"], Value::Null);
 
-    for args in [
-        "get-credential --issuer https://prod.test",
-        "get-credential --issuer https://other.test --gateway",
-    ] {
-        let request = scoped
-            .client_go(args, None)
-            .with("KUBERNETES_EXEC_INFO", "")
-            .with(DIRECTORY_VARIABLE, scoped.dir.path().to_str().unwrap());
-
-        assert_eq!(request.token(), None, "{args}");
-    }
+    let request = scoped
+        .client_go("get-credential --issuer https://prod.test --gateway", None)
+        .with("KUBERNETES_EXEC_INFO", "");
+    assert_eq!(request.token(), None);
 }
 
 #[test]
