@@ -52,8 +52,9 @@ annotations: {{- include "gatepass.stringMap" . | nindent 2 }}
 {{- $annotations := .annotations | default dict }}
 {{- $protocol := get $annotations "service.beta.kubernetes.io/aws-load-balancer-proxy-protocol" | toString }}
 {{- $attributes := get $annotations "service.beta.kubernetes.io/aws-load-balancer-target-group-attributes" | toString }}
-{{- /* Without a class, the Service may get a load balancer that ignores these attributes. */}}
-{{- $hasAttribute := and (dig "enabled" true .) .loadBalancerClass (contains "proxy_protocol_v2.enabled=true" $attributes) }}
+{{- /* With another class or none, the Service may get a load balancer that ignores these attributes. */}}
+{{- $isAws := has (toString .loadBalancerClass) (list "eks.amazonaws.com/nlb" "service.k8s.aws/nlb") }}
+{{- $hasAttribute := and (dig "enabled" true .) $isAws (contains "proxy_protocol_v2.enabled=true" $attributes) }}
 {{- if or (eq $protocol "*") $hasAttribute }}true{{ end }}
 {{- end }}
 

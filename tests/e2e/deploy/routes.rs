@@ -245,6 +245,19 @@ fn rejects_proxy_protocol_without_valid_trusted_proxies() {
 
 #[test]
 #[ignore = "extended: needs Helm"]
+fn ignores_aws_attributes_of_another_load_balancer_class() {
+    let attributes = "service.beta.kubernetes.io/aws-load-balancer-target-group-attributes";
+    let service = json!({
+        "loadBalancerClass": "metallb.io/metallb",
+        "annotations": {attributes: "proxy_protocol_v2.enabled=true"},
+    });
+
+    let config = Rendered::new(&json!({"service": service})).config();
+    assert_eq!(config["listen"]["proxyProtocol"], Value::Null);
+}
+
+#[test]
+#[ignore = "extended: needs Helm"]
 fn passthrough_with_terminating_proxy_needs_proxy_protocol() {
     let with_proxy_protocol = |mut values: Value| {
         values["proxyProtocol"] = json!({"trustedProxies": [POD_NETWORK]});
