@@ -28,6 +28,11 @@ fn colors_appear_only_for_a_user_at_a_terminal() {
         ("NO_COLOR=1 kubectl-gatepass doctor", false),
         ("TERM=dumb kubectl-gatepass doctor", false),
         ("CLICOLOR_FORCE=1 kubectl-gatepass doctor 2>&1 | cat", false),
+        ("CLICOLOR_FORCE=1 kubectl-gatepass doctor | cat", false),
+        (
+            "CLICOLOR_FORCE=1 kubectl-gatepass logout https://localhost:1 2>&1 >/dev/tty | cat",
+            false,
+        ),
         ("kubectl-gatepass doctor -o text", false),
         ("kubectl-gatepass get-credential", false),
     ] {
