@@ -54,7 +54,7 @@ annotations: {{- include "gatepass.stringMap" . | nindent 2 }}
 {{- $attributes := get $annotations "service.beta.kubernetes.io/aws-load-balancer-target-group-attributes" | toString }}
 {{- /* With another class or none, the Service may get a load balancer that ignores these attributes. */}}
 {{- $isAws := has (toString .loadBalancerClass) (list "eks.amazonaws.com/nlb" "service.k8s.aws/nlb") }}
-{{- $hasAttribute := and (dig "enabled" true .) $isAws (contains "proxy_protocol_v2.enabled=true" $attributes) }}
+{{- $hasAttribute := and .enabled $isAws (contains "proxy_protocol_v2.enabled=true" $attributes) }}
 {{- if or (eq $protocol "*") $hasAttribute }}true{{ end }}
 {{- end }}
 
@@ -142,7 +142,8 @@ annotations: {{- include "gatepass.stringMap" . | nindent 2 }}
 {{- end }}
 {{- end }}
 {{- end }}
-{{- range $name, $service := dict "service" $.Values.service "breakGlassService" $breakGlassService }}
+{{- $mainService := merge (dict "enabled" true) ($.Values.service | default dict) }}
+{{- range $name, $service := dict "service" $mainService "breakGlassService" $breakGlassService }}
 {{- if and (include "gatepass.sendsProxyHeader" $service) (not $listen.proxyProtocol) }}
 {{- fail (printf "%s.annotations enables the PROXY protocol on the load balancer, but the issuer is not configured to accept it: list the load balancer's subnets in proxyProtocol.trustedProxies" $name) }}
 {{- end }}

@@ -245,15 +245,20 @@ fn rejects_proxy_protocol_without_valid_trusted_proxies() {
 
 #[test]
 #[ignore = "extended: needs Helm"]
-fn ignores_aws_attributes_of_another_load_balancer_class() {
+fn ignores_aws_attributes_that_no_load_balancer_reads() {
     let attributes = "service.beta.kubernetes.io/aws-load-balancer-target-group-attributes";
-    let service = json!({
-        "loadBalancerClass": "metallb.io/metallb",
-        "annotations": {attributes: "proxy_protocol_v2.enabled=true"},
-    });
+    let annotations = json!({attributes: "proxy_protocol_v2.enabled=true"});
+    let service = |class| json!({"loadBalancerClass": class, "annotations": annotations});
+    let mut disabled = service("eks.amazonaws.com/nlb");
+    disabled["enabled"] = Value::Null;
 
-    let config = Rendered::new(&json!({"service": service})).config();
-    assert_eq!(config["listen"]["proxyProtocol"], Value::Null);
+    for values in [
+        json!({"service": service("metallb.io/metallb")}),
+        json!({"breakGlassService": disabled}),
+    ] {
+        let config = Rendered::new(&values).config();
+        assert_eq!(config["listen"]["proxyProtocol"], Value::Null, "{values}");
+    }
 }
 
 #[test]
