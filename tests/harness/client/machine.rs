@@ -170,9 +170,11 @@ impl Machine {
             ("XDG_CACHE_HOME".into(), path_of("cache")),
             ("KUBECONFIG".into(), path_of("kubeconfig")),
         ]);
-        // tests/run sets GOGC, so that kubectl spends less time on garbage collection.
-        environment
-            .extend(env_var("GOGC").map(|value| ("GOGC".into(), value.to_string_lossy().into())));
+        // tests/run sets these, so that kubectl uses less CPU time.
+        for name in ["GOGC", "GOMAXPROCS"] {
+            environment
+                .extend(env_var(name).map(|value| (name.into(), value.to_string_lossy().into())));
+        }
         if let Some(clock) = clock {
             environment.extend(clock.variables().map(|(name, value)| (name.into(), value)));
         }
