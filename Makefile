@@ -3,13 +3,15 @@
 
 MAKEFLAGS += --no-print-directory
 .DEFAULT_GOAL := help
-.PHONY: help prerequisites build-tests demo playground drill cluster check test test-remaining test-extended test-release static-packages e2e lint advisories bench storm fuzz release image clean
+.PHONY: help prerequisites build-tests demo playground drill cluster check test test-remaining test-chart test-extended test-release static-packages e2e lint advisories bench storm fuzz release image clean
 
 export CARGO_TARGET_DIR := $(CURDIR)/target
 # Debug builds take half the time.
 build := cargo build --locked --workspace --bin gatepass-issuer --bin kubectl-gatepass
 # How long `make storm` and `make fuzz` run.
 MINUTES ?= 60
+# The groups that `make test-extended` runs.
+G := node tools platforms release
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "make %-15s%s\n", $$1, $$2 }' Makefile
@@ -23,6 +25,7 @@ drill: ## run an unattended break-glass drill against a real API server while th
 cluster: ## run Gatepass on a single-node Kubernetes cluster for interactive use, until Ctrl-C (needs root)
 
 demo playground drill: level := demo
+cluster: level := node
 demo playground drill cluster: prerequisites
 	tests/setup $(level)
 	$(build) --bin $@
@@ -49,22 +52,23 @@ e2e: prerequisites ## the whole standard tier, or selected end-to-end tests, as 
 test-remaining:
 	@$(MAKE) e2e T=remaining
 
-# Goes on after an incomplete setup. The tests that need the missing components then fail.
-test-extended: prerequisites ## all other tests: a node, Helm, Chromium, signers, client libraries, Windows, fuzzing (needs root)
-	-tests/setup
+test-chart: ## the tests of the chart's rendering, with Helm 3 and 4
+	@$(MAKE) test-extended G=chart
+
+test-extended: prerequisites ## the groups node, tools, platforms and release, or one of them, as in G=node (needs root)
+	tests/setup $(G)
 	$(build) --test main
-	-tests/scripts/static-packages
-	GATEPASS_NO_SKIP=1 tests/run extended
+	status=0; for group in $(G); do GATEPASS_NO_SKIP=1 tests/run --group $$group || status=1; done; exit $$status
 
 test-release: prerequisites $(if $(RELEASE),,static-packages) ## install the packages in RELEASE=DIRECTORY, or unoptimized ones, on three Linux systems (needs root)
-	tests/setup release
+	tests/setup userlands
 	$(build) --test main
 	GATEPASS_NO_SKIP=1 GATEPASS_RELEASE="$(RELEASE)" tests/run deploy::userlands::
 
 static-packages:
 	tests/scripts/static-packages
 
-lint: ## formatting, clippy, documentation, scripts, workflows, the chart, licences and bans
+lint: ## formatting, clippy, scripts, workflows, the chart, licences and bans
 	tests/scripts/lint
 
 advisories: ## check dependencies for known vulnerabilities; fails if the advisory database is unreachable
@@ -75,7 +79,7 @@ bench: release ## run the benchmarks and compare them with their baselines
 
 # Uses debug builds, because the fake clock has no effect on the static release binaries.
 storm: prerequisites ## inject faults on a Kubernetes node under simulated user and attacker traffic: MINUTES=60 (needs root)
-	tests/setup
+	tests/setup node
 	$(build) --bin storm
 	KUBEBUILDER_ASSETS="$(CURDIR)/target/kubernetes/1.37" target/debug/storm $(MINUTES)
 

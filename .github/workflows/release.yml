@@ -1,5 +1,5 @@
 # A tag such as v0.4.0 publishes the binaries, the issuer's image and the chart. Each binary is built on its target operating system.
-# Nothing is published unless the Linux packages pass `make test-release`, and the other plugins start.
+# Nothing is published unless the gate and all four groups pass, the Linux packages pass `make test-release`, and the other plugins start.
 name: release
 on:
   push: {tags: ['v*']}
@@ -8,6 +8,9 @@ defaults: {run: {shell: bash}}
 env: {REPOSITORY: '${{ github.server_url }}/${{ github.repository }}'}
 
 jobs:
+  suite:
+    uses: ./.github/workflows/suite.yml
+
   build:
     strategy:
       matrix:
@@ -67,7 +70,7 @@ jobs:
     - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
       with: {persist-credentials: false}
     - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
-      with: {path: built}
+      with: {pattern: '*-{amd64,arm64}', path: built} # not the suite's logs
     - run: deploy/release/pack built release
     - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
       with: {name: release, path: release}
@@ -94,7 +97,7 @@ jobs:
     - run: make test-release RELEASE=release
 
   release:
-    needs: test
+    needs: [suite, test]
     runs-on: ubuntu-24.04
     permissions: {contents: write, packages: write, id-token: write, attestations: write}
     steps:

@@ -145,7 +145,7 @@ fn assert_counts_while_waiting_for(slow_issuer: &Issuer, machine: &Machine) {
 }
 
 #[test]
-#[ignore = "extended: needs three control planes"]
+#[ignore = "tools: needs three control planes"]
 fn one_command_onboards_and_offboards_in_three_clusters() {
     const NAMES: [&str; 3] = ["dev", "eu", "us"];
     let dir = DIRS.dir("three");

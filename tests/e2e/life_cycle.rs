@@ -22,7 +22,7 @@ use crate::deploy::manual::{VALUES_FILE, block_with};
 static DIRS: TestDirs = TestDirs::new("life_cycle");
 
 #[test]
-#[ignore = "extended: needs a node, Helm and jq"]
+#[ignore = "node: needs a node, Helm and jq"]
 fn documented_procedures_keep_access_intact() {
     let mut installation = Installation::prepare(&DIRS.dir("gateway"));
     install(&installation);

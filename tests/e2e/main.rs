@@ -1,5 +1,5 @@
 //! End-to-end tests, grouped by topic. They form one test binary, because each additional binary
-//! would link all of Gatepass again. `make e2e T=gateway::` runs one group.
+//! would link all of Gatepass again. `make e2e T=gateway::` runs one topic.
 //!
 //! - `login`: logging in with or without a browser, trusting an issuer, interruptions and clock
 //!   skew

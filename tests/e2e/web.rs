@@ -23,7 +23,7 @@ use crate::deploy::helm::{prepare, set_up_user};
 use crate::scopes::sudo::start_gatepass;
 
 #[test]
-#[ignore = "extended: needs Chromium and a node"]
+#[ignore = "node: needs Chromium and a node"]
 fn dashboard_works_when_installed_by_chart() {
     let (release, dir) = (prepare("browsers", 30_462), DIRS.dir("chart"));
     let url = format!("https://{}:{}", node_address(), release.port);
@@ -99,7 +99,7 @@ fn dashboard_works_when_installed_by_chart() {
 }
 
 #[test]
-#[ignore = "extended: needs Chromium and a node"]
+#[ignore = "node: needs Chromium and a node"]
 fn revocation_closes_dashboard_streams() {
     let fixture = Fixture::new("revoked");
     let list_tab = fixture.browser("rita", "shop", "/ui/c/main/pods?namespace=shop");
@@ -129,7 +129,7 @@ fn revocation_closes_dashboard_streams() {
 }
 
 #[test]
-#[ignore = "extended: needs Chromium, a node and nginx"]
+#[ignore = "node: needs Chromium, a node and nginx"]
 fn dashboard_works_behind_terminating_proxy() {
     // nginx replaces `Host`, so origin checks and redirects work only if they use the public URL.
     let fixture =
@@ -146,7 +146,7 @@ fn dashboard_works_behind_terminating_proxy() {
 }
 
 #[test]
-#[ignore = "extended: needs Chromium and a node"]
+#[ignore = "node: needs Chromium and a node"]
 fn expired_cookie_reloads_page_unless_shell_is_open() {
     let fixture = Fixture::with_clock("hour", -3700);
     // Like Dex, the provider keeps one grant per user. If the browser login obtained a refresh
@@ -208,7 +208,7 @@ fn expired_cookie_reloads_page_unless_shell_is_open() {
 }
 
 #[test]
-#[ignore = "extended: needs Chromium and a node"]
+#[ignore = "node: needs Chromium and a node"]
 fn browser_session_does_not_affect_kubectl() {
     for provider in ["dex", "keycloak"] {
         let fixture = Fixture::with_provider(provider);
@@ -239,7 +239,7 @@ fn browser_session_does_not_affect_kubectl() {
 }
 
 #[test]
-#[ignore = "extended: needs Chromium and a node"]
+#[ignore = "node: needs Chromium and a node"]
 fn two_tabs_log_in_concurrently_with_200_groups() {
     let fixture = Fixture::new("groups");
     let other_replica = fixture.issuer.replica("other");
@@ -269,7 +269,7 @@ fn two_tabs_log_in_concurrently_with_200_groups() {
 }
 
 #[test]
-#[ignore = "extended: needs Chromium and a node"]
+#[ignore = "node: needs Chromium and a node"]
 fn active_users_page_lists_and_revokes_across_replicas() {
     let fixture = Fixture::new("people");
     let address = |url: &str| url.replace("https://localhost", "127.0.0.1");
@@ -371,7 +371,7 @@ fn active_users_page_lists_and_revokes_across_replicas() {
 }
 
 #[test]
-#[ignore = "extended: needs Chromium and a node"]
+#[ignore = "node: needs Chromium and a node"]
 fn approval_requires_genuine_form_and_fresh_login() {
     let fixture = Fixture::new("approval");
     let alice = fixture.machine("alice");
@@ -451,7 +451,7 @@ fn approval_requires_genuine_form_and_fresh_login() {
 }
 
 #[test]
-#[ignore = "extended: needs Chromium and a node"]
+#[ignore = "node: needs Chromium and a node"]
 fn explains_login_failures() {
     let fixture = Fixture::new("failures");
     let tab = fixture.browser("fred", "system:masters", "/ui/");

@@ -13,7 +13,7 @@ from .sources import TARGET, SetupError, from_archive, from_conda, link, output_
 
 DIRECTORY = TARGET / "kubernetes"
 DEFAULT = DIRECTORY / "default"
-FROM_SOURCE = DIRECTORY / "1.37"
+NEWEST = DIRECTORY / "1.37"
 PREBUILT_VERSION = "1.34"
 OLDEST_VERSION = "1.30"
 
@@ -24,19 +24,15 @@ PROGRAMS = {"etcd": (3, 5, 13), "kube-apiserver": (1, 33, 0), "kubectl": (1, 33,
 
 def install() -> None:
     link(DEFAULT, from_environment() or from_path() or download(PREBUILT_VERSION) or build())
-    link_newest()
 
 
-def install_extended() -> None:
-    run_script("go-programs", "extended")
-    link_newest()
-
+def install_oldest() -> None:
     if not download(OLDEST_VERSION):
         raise SetupError(f"Kubernetes {OLDEST_VERSION} is missing: install setup-envtest or micromamba")
 
 
 def link_newest() -> None:
-    link(TARGET / "node", FROM_SOURCE if is_complete(FROM_SOURCE) else DEFAULT)
+    link(TARGET / "node", NEWEST if is_complete(NEWEST) else DEFAULT)
 
 
 def is_complete(directory: Path) -> bool:
@@ -116,5 +112,5 @@ def build() -> Path:
             "to the directory of one, or install Go 1.26 to build one"
         )
 
-    run_script("go-programs", "control-plane")
-    return FROM_SOURCE
+    run_script("component", "kubernetes/control-plane")
+    return DIRECTORY / "control-plane"

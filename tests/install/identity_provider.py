@@ -12,13 +12,13 @@ from .sources import ROOT, TARGET, SetupError, from_archive, from_conda, link, o
 NODEJS = TARGET / "nodejs"
 
 
-def install(level: str) -> None:
+def install(only_provider: bool) -> None:
     # The harness searches in the same order: see tests/harness/system/paths.rs.
     os.environ["PATH"] = f"{NODEJS / 'bin'}{os.pathsep}{os.environ['PATH']}"
     if not has_suitable_nodejs():
         install_nodejs()
 
-    install_packages(only_provider=level != "extended")
+    install_packages(only_provider)
 
 
 def has_suitable_nodejs() -> bool:

@@ -1,4 +1,4 @@
-"""Tests of the installer and the test runner. Each works in a copy of them, without a network."""
+"""Tests of the installer, the test runner and .ci/run. Each works in a copy of them, without a network."""
 
 from __future__ import annotations
 
@@ -126,6 +126,52 @@ class Runner(Checkout):
 
         self.environment["GATEPASS_NO_SKIP"] = "1"
         self.run_failing_test("a::b", panic, 1)
+
+    def test_refuses_a_test_that_belongs_to_no_group(self) -> None:
+        write_program(self.bin / "cargo", "cat events")
+        for message in ("", "nodes: needs a node", "standard: is slow"):
+            event = json.dumps({"type": "test", "name": "a::b", "ignore": True, "ignore_message": message})
+            (self.root / "events").write_text(event.replace("{", "{ ", 1))
+
+            self.assertIn("a::b belongs to no group", self.execute(1, sys.executable, "tests/run", "smoke"))
+
+
+@unittest.skipUnless(Path("/etc/debian_version").exists(), ".ci/run needs Debian")
+class ContinuousIntegration(Checkout):
+    # `timeout` exits with this status when the deadline has passed.
+    REACH_DEADLINE = "mkdir -p target/releases/built; exit 124"
+
+    def run_ci(self, status: int, tools_group: str, *arguments: str) -> str:
+        shutil.copytree(ROOT / ".ci", self.root / ".ci")
+        script = f'if [ "$2" = G=tools ]; then {tools_group}; fi; echo "1 passed, 0 failed, 0 skipped"'
+        write_program(self.bin / "make", script)
+        self.environment.update(PATH=f"{self.bin}:/usr/bin:/bin", HOME=str(self.root))
+        return self.execute(status, ".ci/run", *arguments)
+
+    def test_gate_runs_no_group(self) -> None:
+        self.assertIn("\n4 passed, 0 failed\n", self.run_ci(0, "exit 2", "gate"))
+
+    def test_failed_group_fails_the_run_but_not_later_groups(self) -> None:
+        output = self.run_ci(1, "exit 2")
+        self.assertIn("tools: FAILED", output)
+        self.assertIn("release: passed", output)
+
+    def test_deadline_leaves_out_only_groups(self) -> None:
+        self.environment["DEADLINE_SECONDS"] = "0"
+
+        output = self.run_ci(0, "exit 2")
+        self.assertEqual(output.count("LEFT OUT"), 4)
+        self.assertIn("\n4 passed, 0 failed\n", output)
+
+    def test_group_that_is_cut_off_is_named_and_keeps_its_builds(self) -> None:
+        output = self.run_ci(0, self.REACH_DEADLINE)
+        self.assertIn("tools: CUT OFF", output)
+        self.assertIn("\n7 passed, 0 failed\n", output)
+        self.assertIn("releases/built", self.execute(0, "tar", "-tf", ".cache/gatepass/ci.tar"))
+
+    def test_failure_before_the_deadline_fails_the_run(self) -> None:
+        output = self.run_ci(1, f"echo 'FAILED    1.0 s  a::b'; {self.REACH_DEADLINE}")
+        self.assertIn("tools: FAILED", output)
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-// node is a multi-call binary with all components of a Kubernetes cluster, and helm. The name under which it is invoked selects the
+// node is a multi-call binary with all components of a Kubernetes cluster. The name under which it is invoked selects the
 // program. One binary is much smaller and faster to build than separate ones. kubectl is built separately, because tests start it
 // thousands of times, and this binary takes twice as long to start.
 package main

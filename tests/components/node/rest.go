@@ -11,7 +11,6 @@ import (
 	_ "github.com/coredns/coredns/core/dnsserver"
 	_ "github.com/coredns/coredns/plugin/errors"
 	_ "github.com/coredns/coredns/plugin/kubernetes"
-	helm "helm.sh/helm/v4/pkg/cmd"
 	"k8s.io/component-base/cli"
 	controllers "k8s.io/kubernetes/cmd/kube-controller-manager/app"
 	proxy "k8s.io/kubernetes/cmd/kube-proxy/app"
@@ -31,14 +30,6 @@ func init() {
 		server, err := caddy.Start(caddy.CaddyfileInput{Filepath: os.Args[1], Contents: text, ServerTypeName: "dns"})
 		exitOnError(err)
 		server.Wait()
-		return 0
-	}
-	programs["helm"] = func() int {
-		command, err := helm.NewRootCmd(os.Stdout, os.Args[1:], helm.SetupLogging)
-		exitOnError(err)
-		if command.Execute() != nil {
-			return 1
-		}
 		return 0
 	}
 }

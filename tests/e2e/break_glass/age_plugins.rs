@@ -33,7 +33,7 @@ fn start_open(quorum: &Quorum, other_holder: &str) -> Terminal {
 }
 
 #[test]
-#[ignore = "extended: needs age"]
+#[ignore = "tools: needs age"]
 fn post_quantum_share_decrypts_once_plugin_is_installed() {
     let dir = DIRS.dir("quorum");
     let creator = Participant::new(&dir, "creator", KeyKind::X25519);

@@ -168,7 +168,7 @@ fn run_printed_revoke_command(machine: &Machine, opened: &CommandOutput) {
 }
 
 #[test]
-#[ignore = "extended: needs three control planes and jq"]
+#[ignore = "tools: needs three control planes and jq"]
 fn one_ceremony_opens_two_of_three_clusters() {
     const REASON: &str = "IdP down – prüfen, \"ticket\" 4711";
     let dir = DIRS.dir("three");

@@ -94,7 +94,7 @@ impl<'a> K9s<'a> {
 }
 
 #[test]
-#[ignore = "extended: needs k9s"]
+#[ignore = "tools: needs k9s"]
 fn k9s_shows_setup_hint_for_untrusted_issuer() {
     let world = World::new(&DIRS, "untrusted");
     let alice = user_machine(&world, "alice", Browser::Fast);
@@ -109,7 +109,7 @@ fn k9s_shows_setup_hint_for_untrusted_issuer() {
 }
 
 #[test]
-#[ignore = "extended: needs k9s"]
+#[ignore = "tools: needs k9s"]
 fn k9s_logs_in_again_without_garbling_the_screen() {
     let world = World::with_clock(&DIRS, "expired", -20 * 3600);
     let alice = user_machine(&world, "alice", Browser::Fast);
@@ -130,7 +130,7 @@ fn k9s_logs_in_again_without_garbling_the_screen() {
 }
 
 #[test]
-#[ignore = "extended: needs k9s"]
+#[ignore = "tools: needs k9s"]
 fn k9s_works_through_the_gateway() {
     let world = World::behind_gateway(&DIRS, "gateway");
     let alice = user_machine(&world, "alice", Browser::Fast);
@@ -143,7 +143,7 @@ fn k9s_works_through_the_gateway() {
 }
 
 #[test]
-#[ignore = "extended: needs k9s"]
+#[ignore = "tools: needs k9s"]
 fn k9s_switches_clusters_without_another_login() {
     let world = World::new(&DIRS, "two-clusters");
     let other_issuer = world.another_issuer("other", &world.cluster);

@@ -185,7 +185,7 @@ pub(crate) fn install_issuer_kubeconfig(world: &World, user: &Machine) {
 }
 
 #[test]
-#[ignore = "extended: needs client libraries"]
+#[ignore = "tools: needs client libraries"]
 fn libraries_watch_through_gateway() {
     let world = World::behind_gateway(&DIRS, "watch");
     let user = logged_in_admin(&world, "library-watch");
@@ -202,7 +202,7 @@ fn libraries_watch_through_gateway() {
 }
 
 #[test]
-#[ignore = "extended: needs client libraries"]
+#[ignore = "tools: needs client libraries"]
 fn nodejs_renews_expired_certificate_but_python_does_not() {
     let mut world = start_gateway("expiry", "off");
     let user = logged_in_admin(&world, "library-expiry");
@@ -219,7 +219,7 @@ fn nodejs_renews_expired_certificate_but_python_does_not() {
 }
 
 #[test]
-#[ignore = "extended: needs client libraries"]
+#[ignore = "tools: needs client libraries"]
 fn python_renews_bearer_token() {
     let mut world = start_gateway("bearer", "whenNeeded");
     let user = logged_in_admin(&world, "library-bearer");
@@ -235,7 +235,7 @@ fn python_renews_bearer_token() {
 }
 
 #[test]
-#[ignore = "extended: needs client libraries"]
+#[ignore = "tools: needs client libraries"]
 fn revocation_closes_python_watch() {
     for (mode, name) in [
         ("off", "revoked-certificate"),
@@ -264,7 +264,7 @@ fn revocation_closes_python_watch() {
 }
 
 #[test]
-#[ignore = "extended: needs client libraries"]
+#[ignore = "tools: needs client libraries"]
 fn libraries_work_in_direct_mode() {
     let world = World::with_setup(&DIRS, "direct", |setup| {
         setup.advertise_cluster(DIRS.shared_cluster())
@@ -275,7 +275,7 @@ fn libraries_work_in_direct_mode() {
 }
 
 #[test]
-#[ignore = "extended: needs client libraries"]
+#[ignore = "tools: needs client libraries"]
 fn nodejs_works_under_lend() {
     let world = World::behind_gateway(&DIRS, "lend");
     let user = logged_in_admin(&world, "library-lend");

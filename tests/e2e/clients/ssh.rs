@@ -180,7 +180,7 @@ fn logged_in_client(world: &World) -> Machine {
 }
 
 #[test]
-#[ignore = "extended: needs root and sshd"]
+#[ignore = "tools: needs root and sshd"]
 fn reconnected_client_renews_watch_on_host() {
     let world = World::with_setup(&DIRS, "renews", require_renewal);
     world.idp.set_user("remote", &json!({}));
@@ -211,7 +211,7 @@ fn reconnected_client_renews_watch_on_host() {
 }
 
 #[test]
-#[ignore = "extended: needs root and sshd"]
+#[ignore = "tools: needs root and sshd"]
 fn host_gets_a_credential_while_the_clients_proxy_is_closed() {
     let world = World::behind_gateway(&DIRS, "closed-proxy");
     let alice = world.machine_via_gateway("alice");
@@ -226,7 +226,7 @@ fn host_gets_a_credential_while_the_clients_proxy_is_closed() {
 }
 
 #[test]
-#[ignore = "extended: needs root and sshd"]
+#[ignore = "tools: needs root and sshd"]
 fn kubectl_on_a_host_works_without_a_login() {
     let world = World::new(&DIRS, "works");
     let alice = logged_in_client(&world);
@@ -279,7 +279,7 @@ fn kubectl_on_a_host_works_without_a_login() {
 }
 
 #[test]
-#[ignore = "extended: needs root and sshd"]
+#[ignore = "tools: needs root and sshd"]
 fn denied_cluster_stays_denied_until_asked_again() {
     let world = World::new(&DIRS, "refused");
     let alice = logged_in_client(&world);
@@ -307,7 +307,7 @@ fn denied_cluster_stays_denied_until_asked_again() {
 }
 
 #[test]
-#[ignore = "extended: needs root and sshd"]
+#[ignore = "tools: needs root and sshd"]
 fn remote_logout_deletes_certificate() {
     let world = World::new(&DIRS, "logout");
     let alice = logged_in_client(&world);
@@ -335,7 +335,7 @@ fn remote_logout_deletes_certificate() {
 }
 
 #[test]
-#[ignore = "extended: needs root and sshd"]
+#[ignore = "tools: needs root and sshd"]
 fn confirm_requires_approval_on_the_client() {
     let world = World::new(&DIRS, "confirm");
     let alice = logged_in_client(&world);
@@ -358,7 +358,7 @@ fn confirm_requires_approval_on_the_client() {
 }
 
 #[test]
-#[ignore = "extended: needs root and sshd"]
+#[ignore = "tools: needs root and sshd"]
 fn ended_session_opens_local_browser_once() {
     let world = World::new(&DIRS, "browser");
     let alice = logged_in_client(&world);
@@ -403,7 +403,7 @@ fn ended_session_opens_local_browser_once() {
 }
 
 #[test]
-#[ignore = "extended: needs root and sshd"]
+#[ignore = "tools: needs root and sshd"]
 fn ctrl_c_on_host_cancels_pending_request() {
     let world = World::new(&DIRS, "cancel");
     let alice = logged_in_client(&world);
@@ -431,7 +431,7 @@ fn ctrl_c_on_host_cancels_pending_request() {
 }
 
 #[test]
-#[ignore = "extended: needs root and sshd"]
+#[ignore = "tools: needs root and sshd"]
 fn remote_root_gains_no_lasting_access() {
     let world = World::new(&DIRS, "root");
     let alice = logged_in_client(&world);
@@ -505,7 +505,7 @@ fn remote_root_gains_no_lasting_access() {
 }
 
 #[test]
-#[ignore = "extended: needs root and sshd"]
+#[ignore = "tools: needs root and sshd"]
 fn other_users_cannot_use_or_spoof_the_socket() {
     let world = World::new(&DIRS, "mallory");
     let alice = logged_in_client(&world);
@@ -578,7 +578,7 @@ fn other_users_cannot_use_or_spoof_the_socket() {
 }
 
 #[test]
-#[ignore = "extended: needs root and sshd"]
+#[ignore = "tools: needs root and sshd"]
 fn shared_account_keeps_users_apart() {
     let world = World::new(&DIRS, "shared");
     let (alice, bob) = (logged_in_client(&world), world.machine("bob"));
@@ -610,7 +610,7 @@ fn shared_account_keeps_users_apart() {
 }
 
 #[test]
-#[ignore = "extended: needs root and sshd"]
+#[ignore = "tools: needs root and sshd"]
 fn rejects_socket_accessible_to_others() {
     let world = World::new(&DIRS, "open");
     let alice = logged_in_client(&world);
@@ -630,7 +630,7 @@ fn rejects_socket_accessible_to_others() {
 }
 
 #[test]
-#[ignore = "extended: needs root and sshd"]
+#[ignore = "tools: needs root and sshd"]
 fn gateway_keeps_first_certificate_after_renewal() {
     // Use a dedicated API server, because other tests run `init` against the shared one, which
     // removes the gateway's permissions there.
@@ -691,7 +691,7 @@ fn gateway_keeps_first_certificate_after_renewal() {
 }
 
 #[test]
-#[ignore = "extended: needs root and sshd"]
+#[ignore = "tools: needs root and sshd"]
 fn read_access_does_not_survive_logout() {
     let world = World::with_webhooks(&DIRS, "read-logout", IssuerSetup::enable_gateway);
     let alice = world.machine_via_gateway("alice");

@@ -87,7 +87,7 @@ fn under_sudo(machine: &Machine, script: &str) -> CommandOutput {
 
 /// Terraform does not tell the plugin which server it connects to.
 #[test]
-#[ignore = "extended: needs OpenTofu"]
+#[ignore = "tools: needs OpenTofu"]
 fn exec_block_works_at_gateway_and_api_server() {
     let (world, alice) = gateway_and_member("tofu-exec");
     grant_admin(&world, "tofu-exec");
@@ -107,7 +107,7 @@ fn exec_block_works_at_gateway_and_api_server() {
 }
 
 #[test]
-#[ignore = "extended: needs OpenTofu"]
+#[ignore = "tools: needs OpenTofu"]
 fn plans_with_lent_access() {
     let (world, alice) = gateway_and_member("tofu-lend");
     grant_admin(&world, "tofu-lend");
@@ -120,7 +120,7 @@ fn plans_with_lent_access() {
 }
 
 #[test]
-#[ignore = "extended: needs OpenTofu"]
+#[ignore = "tools: needs OpenTofu"]
 fn plans_with_the_role_from_sudo() {
     let (world, alice) = gateway_and_member("tofu-sudo");
     grant_admin(&world, "gatepass:sudo:terraform");
@@ -133,7 +133,7 @@ fn plans_with_the_role_from_sudo() {
 }
 
 #[test]
-#[ignore = "extended: needs OpenTofu"]
+#[ignore = "tools: needs OpenTofu"]
 fn exec_block_gets_the_role_from_sudo() {
     let (world, alice) = gateway_and_member("tofu-exec-sudo");
     grant_admin(&world, "gatepass:sudo:terraform");
@@ -152,7 +152,7 @@ fn exec_block_gets_the_role_from_sudo() {
 
 /// The API server stands for another cluster, and would refuse the role's token.
 #[test]
-#[ignore = "extended: needs OpenTofu"]
+#[ignore = "tools: needs OpenTofu"]
 fn provider_for_another_server_keeps_its_own_token() {
     let (world, alice) = gateway_and_member("tofu-token");
     let cluster = &world.cluster;

@@ -6,7 +6,7 @@ use harness::client::machine::{Machine, kubeconfig};
 use harness::net::addresses::PROXY_ONLY_HOST;
 use harness::net::load_balancer::LoadBalancer;
 use harness::net::proxy::Proxy;
-use harness::system::paths::node_program;
+use harness::system::paths::helm4;
 use harness::system::terminal::Terminal;
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;
@@ -32,7 +32,7 @@ pub(super) fn assert_works(machine: &Machine, program: &mut Command, expected: &
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "tools: needs Helm"]
 fn helm_authenticates() {
     let world = World::behind_gateway(&DIRS, "programs");
     world.idp.set_user("alice", &json!({"groups": ["clients"]}));
@@ -45,7 +45,7 @@ fn helm_authenticates() {
 
     assert_works(
         &alice,
-        alice.command("env").arg(node_program("helm")).arg("list"),
+        alice.command("env").arg(helm4()).arg("list"),
         "NAMESPACE",
     );
 }

@@ -1,4 +1,4 @@
-//! Plugins and issuer replicas of earlier releases interoperate with the current release.
+//! Plugins and issuer replicas of the previous release interoperate with the current release.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -8,19 +8,15 @@ use harness::client::library::Library::{Node, Python};
 use harness::client::machine::Machine;
 use harness::issuer::Replica;
 use harness::system::paths::{binary, released};
-use harness::system::releases;
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::clients::libraries::{admin_machine, install_issuer_kubeconfig, set_up};
 
 static DIRS: TestDirs = TestDirs::new("version_skew");
 
 const PLUGIN: &str = "kubectl-gatepass";
-const FIRST_RELEASE: &str = "2d50dcc";
-/// The last release whose `setup` wrote one user entry for all clusters.
-const SHARED_USER_RELEASE: &str = "850432c";
 
 fn install_plugin(user: &Machine, program: &Path) {
     let link = user.dir.join("bin").join(PLUGIN);
@@ -28,20 +24,30 @@ fn install_plugin(user: &Machine, program: &Path) {
     symlink(program, link).expect("the test directory is writable");
 }
 
-fn start_old_replica(world: &World, release: &str) -> Replica {
-    let program = released(release, "gatepass-issuer");
+fn start_old_replica(world: &World) -> Replica {
+    let program = released("gatepass-issuer");
     world
         .issuer
         .replica_from_binary(program, "old", |config| config["gateway"] = json!({}))
 }
 
+/// Replaces the user entry with the one that `setup` of 0.1.0 wrote for all clusters.
+fn use_shared_user_entry(user: &Machine) {
+    let view = user.kubectl(&["config", "view", "--raw", "--output=json"]);
+    let mut kubeconfig: Value = view.expect_ok().json();
+
+    kubeconfig["users"] = json!([{"name": "gatepass", "user": {"exec": Machine::exec_stanza()}}]);
+    kubeconfig["contexts"][0]["context"]["user"] = json!("gatepass");
+    user.write_kubeconfig(&kubeconfig);
+}
+
 #[test]
-#[ignore = "extended: needs git history"]
+#[ignore = "release: needs git history"]
 fn login_survives_plugin_upgrade_and_rollback() {
     let world = World::behind_gateway(&DIRS, "plugin-upgrade");
     let user = world.machine("alice");
     fs::remove_file(user.dir.join("kubeconfig")).expect("the harness wrote a kubeconfig");
-    let previous_plugin = released(releases::previous(), PLUGIN);
+    let previous_plugin = released(PLUGIN);
     install_plugin(&user, &previous_plugin);
     set_up(&user, &world.issuer.url);
 
@@ -60,14 +66,15 @@ fn login_survives_plugin_upgrade_and_rollback() {
 }
 
 #[test]
-#[ignore = "extended: needs git history and client libraries"]
+#[ignore = "release: needs git history and client libraries"]
 fn old_plugin_works_with_new_issuer() {
     let world = World::with_setup(&DIRS, "old-plugin", |issuer| {
         issuer.edit(|config| config["gateway"] = json!({"bearerTokens": "always"}));
     });
     let user = admin_machine(&world, "skew-old-plugin");
-    install_plugin(&user, &released(SHARED_USER_RELEASE, PLUGIN));
+    install_plugin(&user, &released(PLUGIN));
     set_up(&user, &world.issuer.url);
+    use_shared_user_entry(&user);
 
     install_plugin(&user, &binary(PLUGIN));
     user.whoami();
@@ -79,29 +86,28 @@ fn old_plugin_works_with_new_issuer() {
     Python.start(&user).expect_list();
     assert!(!user.gatepass(&["doctor"]).stdout.contains(&setup_hint));
 
-    install_plugin(&user, &released(SHARED_USER_RELEASE, PLUGIN));
+    install_plugin(&user, &released(PLUGIN));
     install_issuer_kubeconfig(&world, &user);
     user.whoami();
     assert_eq!(user.opened_urls().len(), 1);
 }
 
 #[test]
-#[ignore = "extended: needs git history and client libraries"]
+#[ignore = "release: needs git history and client libraries"]
 fn old_kubeconfig_survives_rolling_upgrade() {
-    for (release, name) in [
-        (FIRST_RELEASE, "skew-first"),
-        (SHARED_USER_RELEASE, "skew-shared-user"),
-        (releases::previous(), "skew-previous"),
-    ] {
+    for (name, has_shared_user) in [("skew-shared-user", true), ("skew-previous", false)] {
         let mut world = World::behind_gateway(&DIRS, name);
         let user = admin_machine(&world, name);
         let assert_clients_work = || {
             user.whoami();
             Node.start(&user).expect_list();
         };
-        let old_replica = start_old_replica(&world, release);
+        let old_replica = start_old_replica(&world);
         world.issuer.shut_down();
         set_up(&user, &world.issuer.url);
+        if has_shared_user {
+            use_shared_user_entry(&user);
+        }
         assert_clients_work();
 
         // The new replica accepts the credential that the old replica issued, and then issues a new
@@ -112,31 +118,24 @@ fn old_kubeconfig_survives_rolling_upgrade() {
         user.gatepass(&["login"]).expect_ok();
         assert_eq!(world.issuer.issued_count(), 1);
 
-        let _old_replica = start_old_replica(&world, release);
+        let _old_replica = start_old_replica(&world);
         world.issuer.shut_down();
         assert_clients_work();
     }
 }
 
 #[test]
-#[ignore = "extended: needs git history and client libraries"]
+#[ignore = "release: needs git history and client libraries"]
 fn new_kubeconfig_works_with_old_replicas() {
-    for (release, name) in [
-        (FIRST_RELEASE, "rollback-first"),
-        (SHARED_USER_RELEASE, "rollback-shared-user"),
-        (releases::previous(), "rollback-previous"),
-    ] {
-        let mut world = World::behind_gateway(&DIRS, name);
-        let user = admin_machine(&world, name);
-        set_up(&user, &world.issuer.url);
+    let mut world = World::behind_gateway(&DIRS, "rollback-previous");
+    let user = admin_machine(&world, "rollback-previous");
+    set_up(&user, &world.issuer.url);
 
-        let old_replica = start_old_replica(&world, release);
-        world.issuer.shut_down();
-        user.whoami();
-        assert_eq!(old_replica.issued_count(), 0);
-        // If the replica does not advertise `certificateAlone`, the library gets both the
-        // certificate and the gateway token.
-        user.gatepass(&["login"]).expect_ok();
-        Node.start(&user).expect_list();
-    }
+    let old_replica = start_old_replica(&world);
+    world.issuer.shut_down();
+    user.whoami();
+    assert_eq!(old_replica.issued_count(), 0);
+
+    user.gatepass(&["login"]).expect_ok();
+    Node.start(&user).expect_list();
 }

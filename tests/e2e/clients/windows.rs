@@ -18,7 +18,7 @@ static DIRS: TestDirs = TestDirs::new("windows");
 const ENTER: &str = "\r";
 
 #[test]
-#[ignore = "extended: needs Wine"]
+#[ignore = "platforms: needs Wine"]
 fn session_works_from_login_to_logout() {
     let world = World::new(&DIRS, "session");
     world.idp.set(&json!({"ttl": {"IdToken": 2}}));
@@ -56,7 +56,7 @@ fn session_works_from_login_to_logout() {
 }
 
 #[test]
-#[ignore = "extended: needs Wine"]
+#[ignore = "platforms: needs Wine"]
 fn kubectl_does_not_wait_for_background_renewal() {
     let world = World::with_setup(&DIRS, "renewal", |setup| {
         setup.edit(|config| config["gateway"] = json!({"streams": {"requireRenewal": true}}));
@@ -76,7 +76,7 @@ fn kubectl_does_not_wait_for_background_renewal() {
 }
 
 #[test]
-#[ignore = "extended: needs Wine"]
+#[ignore = "platforms: needs Wine"]
 fn kubectl_does_not_wait_for_browser_to_exit() {
     let world = World::new(&DIRS, "browser");
     let alice = world.machine("alice");
@@ -104,7 +104,7 @@ fn kubectl_does_not_wait_for_browser_to_exit() {
 }
 
 #[test]
-#[ignore = "extended: needs Wine"]
+#[ignore = "platforms: needs Wine"]
 fn pasted_trailing_text_does_not_answer_prompts() {
     let dir = DIRS.dir("pasted");
     let participants = ["alice", "bob"].map(|name| Participant::new(&dir, name, KeyKind::X25519));
@@ -130,7 +130,7 @@ fn pasted_trailing_text_does_not_answer_prompts() {
 }
 
 #[test]
-#[ignore = "extended: needs Wine"]
+#[ignore = "platforms: needs Wine"]
 fn sudo_runs_command_with_role() {
     let world = World::with_setup(&DIRS, "sudo", |setup| {
         setup.enable_gateway();

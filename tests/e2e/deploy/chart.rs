@@ -9,7 +9,7 @@ use harness::idp::Idp;
 use harness::issuer::IssuerSetup;
 use harness::kubernetes::cluster::Cluster;
 use harness::system::panics::CheckedOutput as _;
-use harness::system::paths::{binary, node_program, root};
+use harness::system::paths::{binary, helm4, root};
 use harness::system::process::{combined_output, until, write_secret};
 use harness::system::test_dirs::TestDirs;
 use serde_json::{Value, json};
@@ -19,7 +19,7 @@ static DIRS: TestDirs = TestDirs::new("chart");
 /// Runs a Helm command for the release `gatepass` in the namespace `chart`, and returns its
 /// standard output.
 fn helm(kubeconfig: &Path, command: &str, args: &str) -> String {
-    let output = Command::new(node_program("helm"))
+    let output = Command::new(helm4())
         .args([command, "gatepass", "deploy/chart", "--namespace=chart"])
         .arg(
             "--set=url=https://gatepass.example.com,\
@@ -140,7 +140,7 @@ fn wait_for_check_line(setup: &IssuerSetup, fragments: &[&str]) {
 }
 
 #[test]
-#[ignore = "extended: needs Helm and Kubernetes 1.37"]
+#[ignore = "node: needs Helm and Kubernetes 1.37"]
 fn gateway_works_while_the_api_server_emulates_1_35() {
     let fixture = Fixture::new("emulated", &["--emulated-version=1.35"]);
     for setup in [fixture.install(""), fixture.init()] {
@@ -150,7 +150,7 @@ fn gateway_works_while_the_api_server_emulates_1_35() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm and Kubernetes 1.37"]
+#[ignore = "node: needs Helm and Kubernetes 1.37"]
 fn gateway_is_constrained_from_1_36() {
     let fixture = Fixture::new("constrained", &[]);
     for (setup, role) in [
@@ -167,7 +167,7 @@ fn gateway_is_constrained_from_1_36() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm and Kubernetes 1.37"]
+#[ignore = "node: needs Helm and Kubernetes 1.37"]
 fn check_suggests_override_if_feature_gate_is_off() {
     let fixture = Fixture::new(
         "gate-off",
@@ -202,7 +202,7 @@ fn check_suggests_override_if_feature_gate_is_off() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn template_selects_impersonation_mode() {
     let api_versions_flag =
         |name| format!("--api-versions=admissionregistration.k8s.io/v1/{name}AdmissionPolicy");
@@ -237,7 +237,7 @@ fn template_selects_impersonation_mode() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn network_policy_reaches_nodes_under_cilium() {
     let policy = render(
         "NetworkPolicy",
@@ -280,7 +280,7 @@ fn network_policy_reaches_nodes_under_cilium() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn pods_opt_out_of_istio_and_eks_injection() {
     let deployment = render("Deployment", "--set=web.enabled=true,tls.secret=tls");
     let (selector, pod) = (
@@ -304,7 +304,7 @@ fn pods_opt_out_of_istio_and_eks_injection() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm and OpenSSH"]
+#[ignore = "chart: needs Helm and OpenSSH"]
 fn sidecar_probes_the_configured_key() {
     let dir = DIRS.dir("probe");
     // The first key needs a confirmation that is never given, so only the second one signs.
@@ -336,7 +336,7 @@ fn sidecar_probes_the_configured_key() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn template_requires_renewal() {
     let config_map = render("ConfigMap", "--set=gateway.streams.requireRenewal=true");
     let config = config_map["data"]["issuer.yaml"]
@@ -350,7 +350,7 @@ fn template_requires_renewal() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn template_omits_disabled_bearer_tokens() {
     // Older replicas reject the `bearerTokens` key, so the chart omits it when it is off. Helm
     // reads `off` in a values file as `false`.

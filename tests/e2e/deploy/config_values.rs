@@ -5,7 +5,7 @@ use std::fs;
 use std::process::Command;
 
 use harness::system::panics::CheckedOutput as _;
-use harness::system::paths::{binary, code_blocks, node_program, root};
+use harness::system::paths::{binary, code_blocks, helm4, root};
 use harness::system::process::combined_output;
 use harness::system::test_dirs::TestDirs;
 use serde_json::{Value, json};
@@ -24,7 +24,7 @@ fn ci_providers() -> Value {
 fn install_output(values: &Value) -> String {
     let install = ["install", "gatepass", "--dry-run=client"];
     let output = run_helm(
-        &node_program("helm"),
+        &helm4(),
         &install,
         &root().join("deploy/chart"),
         values,
@@ -45,7 +45,7 @@ fn warnings(values: &Value) -> Vec<String> {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn notes_name_the_readiness_label_of_the_load_balancer_class() {
     let annotations = json!({"service.beta.kubernetes.io/aws-load-balancer-nlb-target-type": "ip"});
 
@@ -66,7 +66,7 @@ fn notes_name_the_readiness_label_of_the_load_balancer_class() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn max_token_age_reaches_the_provider() {
     for age in ["1m", "90s", "1h30m", "24h"] {
         let config = Rendered::new(&json!({"idp": {"maxTokenAge": age}})).config();
@@ -78,7 +78,7 @@ fn max_token_age_reaches_the_provider() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn extra_providers_follow_the_first() {
     let config = Rendered::new(&json!({"extraIdentityProviders": ci_providers()})).config();
     let providers = config["authentication"]["jwt"].as_array().expect("a list");
@@ -108,7 +108,7 @@ fn extra_providers_follow_the_first() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn extra_provider_gets_its_port_and_permissions() {
     let provider = json!({
         "issuer": {"url": "https://ci.example.com:9443", "audiences": ["gatepass"]},
@@ -133,7 +133,7 @@ fn extra_provider_gets_its_port_and_permissions() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn partial_provider_names_the_values_to_use() {
     for jwt in [
         json!([{"maxTokenAge": "1m"}]),
@@ -148,7 +148,7 @@ fn partial_provider_names_the_values_to_use() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn misspelled_keys_are_rejected() {
     let mut providers = ci_providers();
     providers[1]["clients"][0]["tll"] = json!("5m");
@@ -164,7 +164,7 @@ fn misspelled_keys_are_rejected() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn discarded_values_cause_a_warning() {
     let role = json!({"role": "admin", "for": ["dev"]});
     for (values, expected) in [
@@ -221,7 +221,7 @@ fn discarded_values_cause_a_warning() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn effective_values_cause_no_warning() {
     for values in [
         json!({}),
@@ -244,7 +244,7 @@ fn effective_values_cause_no_warning() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm and the git history"]
+#[ignore = "release: needs Helm and the git history"]
 fn earlier_chart_renders_the_same_objects() {
     let dir = DIRS.dir("earlier-chart");
     let earlier_chart = extract_chart("f24d16de", &dir);

@@ -311,7 +311,7 @@ fn assert_break_glass_gives_access(alice: &UserHost<'_>) {
 }
 
 #[test]
-#[ignore = "extended: needs root, kubeadm and systemd-analyze"]
+#[ignore = "tools: needs root, kubeadm and systemd-analyze"]
 fn documented_steps_work_from_install_to_removal() {
     let dir = DIRS.dir("prod");
     let names = [

@@ -76,7 +76,7 @@ fn whois(dir: &Path, values: &Value, more_claims: &Value) -> Result<String, Stri
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn values_render_an_internal_passthrough_load_balancer() {
     let rendered = Rendered::new(&values());
     let service = rendered.get("Service");
@@ -107,7 +107,7 @@ fn values_render_an_internal_passthrough_load_balancer() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn values_map_entra_tokens() {
     let dir = DIRS.dir("claims");
     let map = |claims: Value| whois(&dir, &values(), &claims);
@@ -132,7 +132,7 @@ fn values_map_entra_tokens() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn documented_group_filter_handles_entra_tokens() {
     let dir = DIRS.dir("filter");
     let mut blocks = code_blocks("docs/reference/proxies.md", "yaml").into_iter();

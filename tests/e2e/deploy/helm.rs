@@ -81,7 +81,7 @@ pub(crate) fn set_up_user(
 }
 
 #[test]
-#[ignore = "extended: needs a node and Helm"]
+#[ignore = "node: needs a node and Helm"]
 fn quick_start_gives_users_access() {
     let release = prepare("gatepass", 30_440);
     let [install_command, bind_command, check_command] =
@@ -153,7 +153,7 @@ fn quick_start_gives_users_access() {
 }
 
 #[test]
-#[ignore = "extended: needs a node and Helm"]
+#[ignore = "node: needs a node and Helm"]
 fn second_release_installs_with_kubectl_apply() {
     let (first, _) = install("first", 30_442, "--wait");
     let second = prepare("second", 30_443);
@@ -211,7 +211,7 @@ fn second_release_installs_with_kubectl_apply() {
 }
 
 #[test]
-#[ignore = "extended: needs a node and Helm"]
+#[ignore = "node: needs a node and Helm"]
 fn rejects_invalid_values() {
     let release = prepare("wrong", 30_444);
     for (values, expected) in [
@@ -273,7 +273,7 @@ fn rejects_invalid_values() {
 }
 
 #[test]
-#[ignore = "extended: needs a node and Helm"]
+#[ignore = "node: needs a node and Helm"]
 fn renders_optional_objects_only_on_request() {
     let release = prepare("operators", 30_448);
     let with_defaults = release.helm("template", "");
@@ -296,7 +296,7 @@ fn renders_optional_objects_only_on_request() {
 }
 
 #[test]
-#[ignore = "extended: needs a node and Helm"]
+#[ignore = "node: needs a node and Helm"]
 fn direct_mode_notes_configure_revocation_webhook() {
     let url = &Node::shared().url;
     let release = prepare("direct", 30_445);
@@ -386,7 +386,7 @@ fn direct_mode_notes_configure_revocation_webhook() {
 }
 
 #[test]
-#[ignore = "extended: needs a node and Helm"]
+#[ignore = "node: needs a node and Helm"]
 fn service_account_has_least_privilege() {
     let (release, _) = install("account", 30_446, "");
     release.kubectl("create clusterrolebinding deploy-readers --clusterrole=view --group=readers");
@@ -578,7 +578,7 @@ fn assert_ingress_is_limited(release: &Release<'_>, attacker: &Probe<'_>, bystan
 }
 
 #[test]
-#[ignore = "extended: needs a node and Helm"]
+#[ignore = "node: needs a node and Helm"]
 fn pods_are_confined() {
     let release = prepare("pods", 30_447);
     release.kubectl("label namespace pods pod-security.kubernetes.io/enforce=restricted");
@@ -692,7 +692,7 @@ fn openshift_policies() -> [Value; 4] {
 }
 
 #[test]
-#[ignore = "extended: needs a node and Helm"]
+#[ignore = "node: needs a node and Helm"]
 fn pods_use_ids_assigned_by_openshift() {
     let release = prepare("openshift", 30_449);
     for object in openshift_policies() {
@@ -736,7 +736,7 @@ fn pods_use_ids_assigned_by_openshift() {
 }
 
 #[test]
-#[ignore = "extended: needs a node and Helm"]
+#[ignore = "node: needs a node and Helm"]
 fn break_glass_manifest_binds_cluster_admin() {
     let cluster = DIRS.shared_cluster();
     let directory = root().join("deploy/break-glass").display().to_string();

@@ -69,7 +69,7 @@ pub(super) fn shell(cluster: &Cluster, helm: &Path, dir: &Path, commands: &str) 
 }
 
 #[test]
-#[ignore = "extended: needs Helm, Buildah and a registry"]
+#[ignore = "tools: needs Helm, Buildah and a registry"]
 fn published_chart_installs_and_upgrades() {
     let dir = DIRS.dir("published");
     let cluster = Cluster::start(&dir.join("cluster"));
@@ -115,7 +115,7 @@ fn published_chart_installs_and_upgrades() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "tools: needs Helm"]
 fn source_chart_installs_upgrades_and_rolls_back() {
     let dir = DIRS.dir("source");
     let cluster = Cluster::start(&dir.join("cluster"));
@@ -159,7 +159,7 @@ fn source_chart_installs_upgrades_and_rolls_back() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm and jq"]
+#[ignore = "tools: needs Helm and jq"]
 fn restore_overcomes_what_an_installation_left_behind() {
     let dir = DIRS.dir("restore");
     let cluster = Cluster::start(&dir.join("cluster"));
@@ -201,7 +201,7 @@ fn restore_overcomes_what_an_installation_left_behind() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "tools: needs Helm"]
 fn helm_4_overrides_kubectl_scale_with_the_documented_flag() {
     let dir = DIRS.dir("scaled");
     let cluster = Cluster::start(&dir.join("cluster"));

@@ -251,7 +251,7 @@ fn create_accounts(idp: &Idp) {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "tools: needs Helm"]
 fn default_flags_keep_identities() {
     let migration = Migration::from_flags("defaults", &[], &["profile", "groups"]);
 
@@ -259,7 +259,7 @@ fn default_flags_keep_identities() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "tools: needs Helm"]
 fn claim_flags_keep_identities() {
     let options = [
         ("--oidc-username-claim", "preferred_username"),
@@ -277,7 +277,7 @@ fn claim_flags_keep_identities() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "tools: needs Helm"]
 fn all_flags_keep_identities_and_refusals() {
     // These are the flags of the guide's complete example.
     let options = [
@@ -301,7 +301,7 @@ fn all_flags_keep_identities_and_refusals() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "tools: needs Helm"]
 fn pasted_configuration_keeps_identities_and_refusals() {
     // Each optional claim needs a scope that Gatepass does not request by default.
     let username = "claims.?department.orValue('none') + ':' + claims.preferred_username";
@@ -334,7 +334,7 @@ fn manual_lists_the_tolerated_differences() {
 }
 
 #[test]
-#[ignore = "extended: needs the newest Kubernetes"]
+#[ignore = "node: needs the newest Kubernetes"]
 fn guide_lists_every_oidc_flag_of_api_server() {
     let output = Command::new(control_plane("kube-apiserver"))
         .arg("--help")

@@ -97,7 +97,7 @@ END
 "#;
 
 #[test]
-#[ignore = "extended: needs krew and Ruby"]
+#[ignore = "release: needs krew and Ruby"]
 fn release_packages_install() {
     let dir = DIRS.dir("release");
     let log = dir.join("server.log");
@@ -135,7 +135,7 @@ fn release_packages_install() {
 }
 
 #[test]
-#[ignore = "extended: needs glibc's license files"]
+#[ignore = "release: needs glibc's license files"]
 fn notices_cover_crates_and_c_libraries() {
     let dir = DIRS.dir("notices");
     let sbom = dir.join("kubectl-gatepass.cdx.json");

@@ -177,7 +177,7 @@ fn install_fake_chromium(machine: &Machine, user: &str, password: &str, ca: &Pat
 }
 
 #[test]
-#[ignore = "extended: needs Chromium"]
+#[ignore = "tools: needs Chromium"]
 fn printed_commands_work_until_ctrl_c() {
     // The `Machine` only provides the user's environment. The playground starts its own identity
     // provider.

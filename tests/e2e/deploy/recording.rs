@@ -17,7 +17,7 @@ fn chart_values(mut recording: Value) -> Value {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn recording_values_reach_the_issuer() {
     let example = code_blocks("docs/session-recording.md", "yaml")[0].replace("age1…", RECIPIENT);
     let example: Value = serde_saphyr::from_str(&example).expect("YAML");
@@ -72,7 +72,7 @@ fn recording_values_reach_the_issuer() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm and OpenSSH"]
+#[ignore = "chart: needs Helm and OpenSSH"]
 fn accepts_only_recipients_that_the_issuer_supports() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let ssh_key = |flags: &str| {
@@ -114,7 +114,7 @@ fn accepts_only_recipients_that_the_issuer_supports() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn network_policy_allows_only_the_storage_in_use() {
     // MinIO's port, the HTTP port, the EKS Pod Identity agent, and Google Cloud's metadata server.
     let rule_fragments = [

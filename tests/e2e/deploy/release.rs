@@ -7,7 +7,7 @@ use std::process::Command;
 use harness::client::client_go::GoClient;
 use harness::kubernetes::node::ISSUER_IMAGE;
 use harness::system::panics::CheckedOutput as _;
-use harness::system::paths::{binary, node_program, registry, released, root};
+use harness::system::paths::{binary, helm4, registry, released, root};
 use harness::system::process::{ManagedProcess, StopSignal, combined_output, until};
 use harness::system::releases;
 use harness::system::test_dirs::TestDirs;
@@ -34,7 +34,7 @@ pub(super) fn extract_chart(commit: &str, dir: &Path) -> PathBuf {
 }
 
 #[test]
-#[ignore = "extended: needs Helm and git history"]
+#[ignore = "release: needs Helm and git history"]
 fn earlier_values_render_the_same_release() {
     let current = Rendered::new(&json!({}));
     for commit in releases::all() {
@@ -60,16 +60,13 @@ fn earlier_values_render_the_same_release() {
 }
 
 #[test]
-#[ignore = "extended: needs a node, Helm and git history"]
+#[ignore = "node: needs a node, Helm and git history"]
 fn upgrade_and_rollback_have_no_downtime() {
     let release = prepare("upgrade", 30_470);
     let old_chart = extract_chart(releases::previous(), &DIRS.dir("upgrade"))
         .display()
         .to_string();
-    let (old_image, old_issuer) = (
-        "gatepass-issuer:previous",
-        released(releases::previous(), "gatepass-issuer"),
-    );
+    let (old_image, old_issuer) = ("gatepass-issuer:previous", released("gatepass-issuer"));
     release
         .node
         .load_issuer_as(old_image, &old_issuer, &release.idp.ca_file);
@@ -153,7 +150,7 @@ const PUBLISH_SCRIPT: &str = r#"
 "#;
 
 #[test]
-#[ignore = "extended: needs a node, Helm, Buildah and a registry"]
+#[ignore = "node: needs a node, Helm, Buildah and a registry"]
 fn published_chart_installs_its_image() {
     let (release, dir) = (prepare("published", 30_471), DIRS.dir("published"));
     // The registry listens on the node's loopback address, from which containerd pulls without TLS.
@@ -165,7 +162,7 @@ fn published_chart_installs_its_image() {
         bash.args(["-euo", "pipefail", "-c", script])
             .current_dir(&dir);
         bash.envs(release.environment()).env("ROOT", root());
-        bash.env("HELM", node_program("helm"))
+        bash.env("HELM", helm4())
             .env("ISSUER", binary("gatepass-issuer"))
             .env("CA_BUNDLE", &release.idp.ca_file);
         let output = bash

@@ -11,6 +11,7 @@ use harness::net::addresses::node_address;
 use harness::net::http::Http;
 use harness::system::paths::{node_program, released};
 use harness::system::process::{ManagedProcess, StopSignal, combined_output, until, write_secret};
+use harness::system::releases;
 use harness::system::terminal::Terminal;
 use harness::system::test_dirs::TestDirs;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
@@ -156,7 +157,7 @@ fn apply_keys_as_secret_operator(release: &Release<'_>) {
 }
 
 #[test]
-#[ignore = "extended: needs a node and Helm"]
+#[ignore = "node: needs a node and Helm"]
 fn rotation_survives_a_killed_replica_and_emergency_ends_credentials() {
     let values = "config.certificate.ttl=1m,\
                   sudo[0].role=debug,sudo[0].for={rotators},sudo[0].clusterRole=view";
@@ -304,13 +305,13 @@ fn rotation_survives_a_killed_replica_and_emergency_ends_credentials() {
 }
 
 #[test]
-#[ignore = "extended: needs a node, Helm and jq"]
+#[ignore = "node: needs a node, Helm and jq"]
 fn dropped_keys_never_return() {
     let release = prepare("dropped", 30_482);
     let dir = DIRS.dir("dropped");
-    let old_issuer = released("f24d16de", "gatepass-issuer");
+    let old_issuer = released("gatepass-issuer");
     release.node.load_issuer_as(
-        "gatepass-issuer:f24d16de",
+        "gatepass-issuer:before-dropped",
         &old_issuer,
         &release.idp.ca_file,
     );
@@ -319,8 +320,8 @@ fn dropped_keys_never_return() {
     release.shell("kubectl apply --server-side --force-conflicts -f deploy/chart/crds");
     release.shell(&format!(
         "helm install gatepass '{}' --namespace dropped --skip-crds {} \
-         {values},image=gatepass-issuer:f24d16de",
-        extract_chart("f24d16de", &dir).display(),
+         {values},image=gatepass-issuer:before-dropped",
+        extract_chart(releases::previous(), &dir).display(),
         release.values()
     ));
     let run = |commands: &str| {
@@ -429,19 +430,19 @@ fn dropped_keys_never_return() {
 }
 
 #[test]
-#[ignore = "extended: needs a node and Helm"]
+#[ignore = "node: needs a node and Helm"]
 fn scheduled_rotation_can_be_rolled_back_at_any_step() {
     let (release, dir) = (prepare("schedule", 30_481), DIRS.dir("schedule"));
-    let old_issuer = released("7dd4154d", "gatepass-issuer");
+    let old_issuer = released("gatepass-issuer");
     release.node.load_issuer_as(
-        "gatepass-issuer:7dd4154d",
+        "gatepass-issuer:before-schedule",
         &old_issuer,
         &release.idp.ca_file,
     );
     let values = "--wait --set replicas=1,preStopSeconds=1";
     release.helm(
         "install",
-        &format!("{values},image=gatepass-issuer:7dd4154d"),
+        &format!("{values},image=gatepass-issuer:before-schedule"),
     );
     let sam = set_up_user(&release, "sam", &release.kubectl(CHECK));
     // By default, rcgen's certificates are valid from 1975.

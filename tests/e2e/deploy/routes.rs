@@ -42,7 +42,7 @@ fn proxy_protocol_annotation() -> Value {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn rejects_incomplete_terminating_proxy() {
     let (route, proxies) = (gateway_route(), json!({"trustedProxies": [POD_NETWORK]}));
     let ca = TestCa::new("CA");
@@ -74,7 +74,7 @@ fn rejects_incomplete_terminating_proxy() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn rejects_routes_unfit_for_break_glass() {
     let (route, kit) = (gateway_route(), json!([{"kit": "BEGIN GATEPASS KIT"}]));
     let break_glass_service = |annotations: &Value| {
@@ -120,7 +120,7 @@ fn rejects_routes_unfit_for_break_glass() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn rejects_wrong_tls_values_behind_terminating_proxy() {
     let ca = TestCa::new("CA");
 
@@ -149,7 +149,7 @@ fn rejects_wrong_tls_values_behind_terminating_proxy() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn rejects_ingress_that_cannot_work() {
     let with_secret = |class, passthrough| {
         let mut ingress = ingress(class, passthrough);
@@ -178,7 +178,7 @@ fn rejects_ingress_that_cannot_work() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn rejects_routes_that_cannot_work() {
     let route = gateway_route();
 
@@ -213,7 +213,7 @@ fn rejects_routes_that_cannot_work() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn rejects_proxy_protocol_without_valid_trusted_proxies() {
     let attributes = "service.beta.kubernetes.io/aws-load-balancer-target-group-attributes";
     let auto_mode = json!({
@@ -244,7 +244,7 @@ fn rejects_proxy_protocol_without_valid_trusted_proxies() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn ignores_aws_attributes_that_no_load_balancer_reads() {
     let attributes = "service.beta.kubernetes.io/aws-load-balancer-target-group-attributes";
     let annotations = json!({attributes: "proxy_protocol_v2.enabled=true"});
@@ -262,7 +262,7 @@ fn ignores_aws_attributes_that_no_load_balancer_reads() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn passthrough_with_terminating_proxy_needs_proxy_protocol() {
     let with_proxy_protocol = |mut values: Value| {
         values["proxyProtocol"] = json!({"trustedProxies": [POD_NETWORK]});
@@ -288,7 +288,7 @@ fn passthrough_with_terminating_proxy_needs_proxy_protocol() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn traefik_passthrough_keeps_ingress_class() {
     let annotations = |class| {
         let mut values = json!({"ingress": ingress(class, true)});
@@ -303,7 +303,7 @@ fn traefik_passthrough_keeps_ingress_class() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn ingress_annotations_match_controller() {
     let annotations =
         |values: &Value| Rendered::new(values).get("Ingress")["metadata"]["annotations"].clone();
@@ -376,7 +376,7 @@ fn ingress_annotations_match_controller() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn only_terminating_routes_allow_tls_1_2() {
     let min_version =
         |values: Value| Rendered::new(&values).config()["listen"]["tls"]["minVersion"].take();
@@ -393,7 +393,7 @@ fn only_terminating_routes_allow_tls_1_2() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn break_glass_service_changes_nothing_else() {
     let mut values = with_terminating_proxy(json!({"ingress": ingress("alb", false)}));
     let alb_alone = Rendered::new(&values);
@@ -424,7 +424,7 @@ fn break_glass_service_changes_nothing_else() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn narrowed_policy_admits_break_glass_clients() {
     let rendered = Rendered::new(&json!({
         "httpRoute": gateway_route(),
@@ -451,7 +451,7 @@ fn narrowed_policy_admits_break_glass_clients() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn certificate_lists_an_ip_address_as_such() {
     for (url, address) in [
         ("https://192.0.2.1", "192.0.2.1"),
@@ -466,7 +466,7 @@ fn certificate_lists_an_ip_address_as_such() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn public_and_backend_cas_are_separate() {
     let (public, backend) = (TestCa::new("public").pem(), TestCa::new("backend").pem());
     let mut values = with_terminating_proxy(json!({
@@ -500,7 +500,7 @@ fn public_and_backend_cas_are_separate() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn routes_use_served_api_version() {
     let flags = ["--api-versions=gateway.networking.k8s.io/v1alpha2/TLSRoute"];
     let values = json!({"tlsRoute": gateway_route(), "openshiftRoute": {"enabled": true}});
@@ -518,7 +518,7 @@ fn routes_use_served_api_version() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn chart_accepts_documented_examples() {
     let mut examples = code_blocks("docs/eks.md", "yaml");
     examples.extend(code_blocks("docs/exposing-the-gateway.md", "yaml"));
@@ -614,7 +614,7 @@ fn expect_access(release: &Release<'_>, name: &'static str, address: &str) {
 }
 
 #[test]
-#[ignore = "extended: needs a node, Helm, Traefik and the Gateway API CRDs"]
+#[ignore = "node: needs a node, Helm, Traefik and the Gateway API CRDs"]
 fn traefik_serves_each_kind_of_route() {
     let (release, dir) = (prepare("routes", 30_472), DIRS.dir("traefik"));
     release.shell(&format!(

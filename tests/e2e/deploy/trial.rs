@@ -8,7 +8,7 @@ use std::process::Command;
 use harness::idp::{Idp, Keycloak, Provider};
 use harness::kubernetes::cluster::Cluster;
 use harness::system::panics::CheckedOutput as _;
-use harness::system::paths::{asset, binary, control_plane, node_program, program, root};
+use harness::system::paths::{asset, binary, control_plane, controller_manager, program, root};
 use harness::system::process::{ManagedProcess, StopSignal, combined_output, until};
 use harness::system::terminal::Terminal;
 use harness::system::test_dirs::TestDirs;
@@ -156,7 +156,7 @@ impl Drop for User {
 
 /// Starts the controllers that fill the role `view` and finish the deletion of a namespace.
 fn start_controllers(cluster: &Cluster, dir: &Path) -> ManagedProcess {
-    let mut command = Command::new(node_program("kube-controller-manager"));
+    let mut command = Command::new(controller_manager());
     command
         .args(["--secure-port=0", "--leader-elect=false"])
         .arg("--controllers=clusterrole-aggregation,namespace")
@@ -173,7 +173,7 @@ fn start_controllers(cluster: &Cluster, dir: &Path) -> ManagedProcess {
 }
 
 #[test]
-#[ignore = "extended: needs Keycloak, the controller manager and root"]
+#[ignore = "tools: needs Keycloak, the controller manager and root"]
 fn trial_logs_in_and_removes_itself() {
     let dir = DIRS.dir("login");
     let cluster = Cluster::start(&dir.join("cluster"));
@@ -231,7 +231,7 @@ fn trial_logs_in_and_removes_itself() {
 }
 
 #[test]
-#[ignore = "extended: needs the controller manager and root"]
+#[ignore = "tools: needs the controller manager and root"]
 fn trial_leaves_an_installation_alone() {
     let dir = DIRS.dir("installation");
     let production = Cluster::start(&dir.join("production"));
@@ -283,7 +283,7 @@ fn trial_leaves_an_installation_alone() {
 }
 
 #[test]
-#[ignore = "extended: needs root"]
+#[ignore = "tools: needs root"]
 fn trial_can_be_removed_after_its_cluster() {
     let cluster = Cluster::start(&DIRS.dir("deleted-cluster"));
     let alice = User::administering(&cluster);
@@ -299,7 +299,7 @@ fn trial_can_be_removed_after_its_cluster() {
 }
 
 #[test]
-#[ignore = "extended: needs root"]
+#[ignore = "tools: needs root"]
 fn refused_trial_changes_nothing() {
     let cluster = Cluster::start(&DIRS.dir("refused"));
     let alice = User::administering(&cluster);
@@ -330,7 +330,7 @@ fn refused_trial_changes_nothing() {
 }
 
 #[test]
-#[ignore = "extended: needs the controller manager and root"]
+#[ignore = "tools: needs the controller manager and root"]
 fn trial_can_be_removed_without_its_provider() {
     let dir = DIRS.dir("stopped-provider");
     let cluster = Cluster::start(&dir.join("cluster"));
@@ -360,7 +360,7 @@ fn trial_can_be_removed_without_its_provider() {
 }
 
 #[test]
-#[ignore = "extended: needs root"]
+#[ignore = "tools: needs root"]
 fn local_removal_leaves_the_cluster_as_it_is() {
     let dir = DIRS.dir("local");
     let cluster = Cluster::start(&dir.join("cluster"));
@@ -376,7 +376,7 @@ fn local_removal_leaves_the_cluster_as_it_is() {
 }
 
 #[test]
-#[ignore = "extended: needs the controller manager and root"]
+#[ignore = "tools: needs the controller manager and root"]
 fn trial_starts_again_after_a_reboot() {
     let dir = DIRS.dir("reboot");
     let cluster = Cluster::start(&dir.join("cluster"));
@@ -398,7 +398,7 @@ fn trial_starts_again_after_a_reboot() {
 }
 
 #[test]
-#[ignore = "extended: needs the controller manager and root"]
+#[ignore = "tools: needs the controller manager and root"]
 fn interrupted_removal_can_be_repeated() {
     let dir = DIRS.dir("interrupted");
     let cluster = Cluster::start(&dir.join("cluster"));

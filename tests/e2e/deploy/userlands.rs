@@ -25,19 +25,19 @@ const CONFIG_FILE: &str = ".config/gatepass/config.yaml";
 const KEY_PASSPHRASE: &str = "correct horse battery";
 
 #[test]
-#[ignore = "extended: needs root and static binaries"]
+#[ignore = "release: needs root and static binaries"]
 fn archive_works_on_debian_12() {
     check_main_job("debian-12-archive", System::Debian12, Package::Archive);
 }
 
 #[test]
-#[ignore = "extended: needs root and static binaries"]
+#[ignore = "release: needs root and static binaries"]
 fn deb_works_on_debian_12() {
     check_main_job("debian-12-deb", System::Debian12, Package::Deb);
 }
 
 #[test]
-#[ignore = "extended: needs root and static binaries"]
+#[ignore = "release: needs root and static binaries"]
 fn archive_works_on_debian_13_desktop() {
     check_main_job(
         "debian-13-archive",
@@ -47,19 +47,19 @@ fn archive_works_on_debian_13_desktop() {
 }
 
 #[test]
-#[ignore = "extended: needs root and static binaries"]
+#[ignore = "release: needs root and static binaries"]
 fn deb_works_on_debian_13_desktop() {
     check_main_job("debian-13-deb", System::Debian13Desktop, Package::Deb);
 }
 
 #[test]
-#[ignore = "extended: needs root and static binaries"]
+#[ignore = "release: needs root and static binaries"]
 fn archive_works_without_a_c_library() {
     check_main_job("busybox", System::BusyBox, Package::Archive);
 }
 
 #[test]
-#[ignore = "extended: needs root and static binaries"]
+#[ignore = "release: needs root and static binaries"]
 fn user_lookup_loads_no_module() {
     let userland = Userland::new(
         &DIRS.dir("sssd"),

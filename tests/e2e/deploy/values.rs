@@ -117,7 +117,7 @@ pub(super) fn expect_rejected(values: &Value, expected: &str) {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn workload_values_reach_the_pod() {
     let values = json!({
         "nodeSelector": {"pool": "system"},
@@ -193,7 +193,7 @@ fn workload_values_reach_the_pod() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn uid_claim_is_optional() {
     let uid = |idp: Value| {
         let mut config = Rendered::new(&json!({"idp": idp})).config();
@@ -205,7 +205,7 @@ fn uid_claim_is_optional() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn configuration_keeps_strings_that_resemble_other_types() {
     let strings = "83e4721 -1E400 1.5e999 1e3 0123 089 0x1f 0x+1 0xffffffffffffffffff 0o17 0b11 \
         1_000 1:20 1. .5 .inf .nan inf 123456789012345678901234567890 2027-01-31 \
@@ -218,7 +218,7 @@ fn configuration_keeps_strings_that_resemble_other_types() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn names_that_resemble_other_types_stay_strings() {
     fn has_boolean_name(value: &Value) -> bool {
         match value {
@@ -261,7 +261,7 @@ fn names_that_resemble_other_types_stay_strings() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn events_permission_requires_notifications() {
     let roles_with_events = |values: Value| -> Vec<Value> {
         let rule = json!({"apiGroups": [""], "resources": ["events"], "verbs": ["create"]});
@@ -281,7 +281,7 @@ fn events_permission_requires_notifications() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn objects_carry_namespace_and_labels() {
     let rendered = Rendered::new(&json!({
         "global": {"commonLabels": {"company": "example"}},
@@ -329,7 +329,7 @@ fn objects_carry_namespace_and_labels() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn image_accepts_string_or_map() {
     let (version, digest) = (
         env!("CARGO_PKG_VERSION"),
@@ -363,7 +363,7 @@ fn image_accepts_string_or_map() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn network_policy_can_be_narrowed_or_disabled() {
     let render_policy = |settings: Value| {
         let values = json!({"networkPolicy": settings, "apiServer": "https://api.example.com"});
@@ -398,7 +398,7 @@ fn network_policy_can_be_narrowed_or_disabled() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn pods_outlast_deregistration_of_aws_ip_targets() {
     let nlb = |target_type| {
         json!({"annotations": {
@@ -423,7 +423,7 @@ fn pods_outlast_deregistration_of_aws_ip_targets() {
 /// Argo CD renders the chart for every comparison, without access to the cluster, so the output
 /// must be deterministic.
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn argo_cd_example_renders_no_generated_data() {
     let application: Value =
         serde_saphyr::from_str(&code_blocks("docs/helm-chart.md", "yaml")[1]).expect("YAML");
@@ -457,7 +457,7 @@ fn argo_cd_example_renders_no_generated_data() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn key_rotation_needs_the_gateway_and_a_key_in_the_secret() {
     let lists_pods = |values: &Value| {
         Rendered::new(values)

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 static DIRS: TestDirs = TestDirs::new("gateway_audit");
 
 #[test]
-#[ignore = "extended: needs jq"]
+#[ignore = "tools: needs jq"]
 fn documented_queries_find_requests_and_revokers() {
     let world = World::with_webhooks(&DIRS, "queries", IssuerSetup::enable_gateway);
     let binding = "create clusterrolebinding alice --clusterrole=cluster-admin --user=alice";

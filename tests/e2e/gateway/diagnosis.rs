@@ -86,7 +86,7 @@ fn start_mitmproxy(dir: &Path, upstream: &Proxy, issuer_ca: &Path) -> (ManagedPr
 }
 
 #[test]
-#[ignore = "extended: needs mitmproxy"]
+#[ignore = "tools: needs mitmproxy"]
 fn tls_inspection_needs_an_explicit_ca_and_bearer_tokens() {
     // Neither kubectl nor the plugin uses a proxy for localhost.
     let mut world = World::with_setup(&DIRS, "inspection", |issuer| {
@@ -202,7 +202,7 @@ fn proxy_ca_is_trusted_for_the_identity_provider() {
 }
 
 #[test]
-#[ignore = "extended: needs nginx"]
+#[ignore = "tools: needs nginx"]
 fn diagnoses_misconfigured_nginx() {
     let mut nginx = IngressConfig::new(Product::Nginx, Mode::Terminate);
     nginx.upgrades = false;
@@ -337,7 +337,7 @@ fn diagnoses_misconfigured_nginx() {
 }
 
 #[test]
-#[ignore = "extended: needs nginx, HAProxy and Traefik"]
+#[ignore = "tools: needs nginx, HAProxy and Traefik"]
 fn checks_pass_behind_working_proxies() {
     for (name, product, extra, token_size_message) in [
         (

@@ -70,7 +70,7 @@ impl User {
 }
 
 #[test]
-#[ignore = "extended: needs HAProxy"]
+#[ignore = "tools: needs HAProxy"]
 fn survives_the_loss_of_an_api_server() {
     let _runtime_guard = runtime().enter();
     let mut world = World::behind_gateway_with(&DIRS, "two-servers", &[]);

@@ -268,7 +268,7 @@ fn assert_revocation_spares_other_user(
 }
 
 #[test]
-#[ignore = "extended: needs HAProxy"]
+#[ignore = "tools: needs HAProxy"]
 fn revocation_spares_others_on_one_http2_connection() {
     let proxy = IngressConfig {
         extra: "proto h2",
@@ -278,7 +278,7 @@ fn revocation_spares_others_on_one_http2_connection() {
 }
 
 #[test]
-#[ignore = "extended: needs Traefik, nginx and HAProxy"]
+#[ignore = "tools: needs Traefik, nginx and HAProxy"]
 fn revocation_spares_others_in_a_connection_pool() {
     for (name, product) in [
         ("traefik", Product::Traefik),
@@ -294,7 +294,7 @@ fn revocation_spares_others_in_a_connection_pool() {
 }
 
 #[test]
-#[ignore = "extended: needs Traefik"]
+#[ignore = "tools: needs Traefik"]
 fn plugin_commands_work_behind_terminating_proxy() {
     let (mut world, _ingress) = World::behind_ingress(
         &DIRS,

@@ -275,7 +275,7 @@ fn older_process_renews_beside_broken_newer_one() {
 }
 
 #[test]
-#[ignore = "extended: needs two minutes of real time"]
+#[ignore = "tools: needs two minutes of real time"]
 fn oldest_process_keeps_watch_open_after_two_time_out() {
     let world = World::with_setup(&DIRS, "two-stale", |setup| {
         require_renewal(setup);
@@ -348,7 +348,7 @@ fn starts_no_process_unless_required() {
 }
 
 #[test]
-#[ignore = "extended: needs Keycloak"]
+#[ignore = "tools: needs Keycloak"]
 fn keycloak_offboarding_closes_watches() {
     let names = ["kc-entitled", "kc-disabled", "kc-demoted"];
     let dir = DIRS.dir("keycloak");

@@ -377,7 +377,7 @@ fn large_lists_or_slow_clients_block_no_one() {
 }
 
 #[test]
-#[ignore = "extended: needs minutes of real time"]
+#[ignore = "tools: needs minutes of real time"]
 fn partitioned_replica_fails_closed_then_recovers() {
     let world = World::behind_gateway(&DIRS, "partition");
     let cluster = &world.cluster;

@@ -12,7 +12,7 @@ use serde_json::json;
 static DIRS: TestDirs = TestDirs::new("nanoidp");
 
 #[test]
-#[ignore = "extended: needs the second identity provider"]
+#[ignore = "tools: needs the second identity provider"]
 fn works_with_provider_that_drops_nonce() {
     let dir = DIRS.dir("session");
     let clock = Clock::new(&dir, -3600);

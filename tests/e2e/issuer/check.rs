@@ -198,7 +198,7 @@ fn warns_if_break_glass_has_no_permissions() {
 }
 
 #[test]
-#[ignore = "extended: needs Kubernetes 1.37"]
+#[ignore = "node: needs Kubernetes 1.37"]
 fn warns_of_unconstrained_impersonation() {
     let world = World::with_setup(&DIRS, "unconstrained", |issuer| {
         issuer.advertise_cluster(DIRS.shared_cluster())
@@ -215,7 +215,7 @@ fn warns_of_unconstrained_impersonation() {
 }
 
 #[test]
-#[ignore = "extended: needs Kubernetes 1.36 or later"]
+#[ignore = "node: needs Kubernetes 1.36 or later"]
 fn role_of_an_earlier_release_works_with_a_warning() {
     let world = World::behind_gateway_with(&DIRS, "earlier-role", &[]);
     let cluster = &world.cluster;

@@ -56,7 +56,7 @@ fn traffic_duration() -> Duration {
 }
 
 #[test]
-#[ignore = "extended: needs minutes of real time"]
+#[ignore = "tools: needs minutes of real time"]
 fn ordinary_traffic_causes_no_findings() {
     let world = World::with_webhooks(&DIRS, "ordinary", |setup| setup.edit(set_expected_users));
     let (cluster, issuer) = (&world.cluster, &world.issuer);

@@ -88,7 +88,7 @@ fn assert_recovers_from_faults(world: &World, service: &dyn KeyService, service_
 }
 
 #[test]
-#[ignore = "extended: needs external signers"]
+#[ignore = "tools: needs external signers"]
 fn hsm_signer_recovers_from_faults() {
     let hsm = Pkcs11Token::softhsm(&DIRS.dir("hsm"));
     assert_recovers_from_faults(
@@ -99,7 +99,7 @@ fn hsm_signer_recovers_from_faults() {
 }
 
 #[test]
-#[ignore = "extended: needs external signers"]
+#[ignore = "tools: needs external signers"]
 fn new_marker_key_ends_the_signers_credentials() {
     let hsm = Pkcs11Token::softhsm(&DIRS.dir("theft-hsm"));
     let world = world_with_signer("theft", &hsm);
@@ -122,7 +122,7 @@ fn new_marker_key_ends_the_signers_credentials() {
 }
 
 #[test]
-#[ignore = "extended: needs external signers"]
+#[ignore = "tools: needs external signers"]
 fn openbao_signer_recovers_but_rejects_other_key() {
     let vault = Vault::start(
         &DIRS.dir("vault"),
@@ -164,7 +164,7 @@ fn openbao_signer_recovers_but_rejects_other_key() {
 }
 
 #[test]
-#[ignore = "extended: needs external signers"]
+#[ignore = "tools: needs external signers"]
 fn aws_kms_signer_works_with_each_credential_source() {
     let aws = Aws::start(
         &DIRS.dir("aws"),
@@ -228,7 +228,7 @@ fn aws_kms_signer_works_with_each_credential_source() {
 
 /// Prints throughput measurements for docs/performance.md.
 #[test]
-#[ignore = "extended: needs external signers"]
+#[ignore = "tools: needs external signers"]
 fn signers_handle_concurrent_requests() {
     const REQUESTS_PER_CLIENT: u32 = 25;
     let hsm = Pkcs11Token::softhsm(&DIRS.dir("busy-hsm"));

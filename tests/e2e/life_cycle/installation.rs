@@ -10,7 +10,7 @@ use harness::idp::Idp;
 use harness::issuer::setup_command;
 use harness::kubernetes::node::{ISSUER_IMAGE, Node};
 use harness::net::addresses::node_address;
-use harness::system::paths::{binary, code_blocks, node_program, root};
+use harness::system::paths::{binary, code_blocks, helm4, root};
 use harness::system::process::{until, write_atomically};
 use harness::system::terminal::Terminal;
 use serde_json::{Value, json};
@@ -42,7 +42,7 @@ impl Installation {
         let machine = |user| Machine::without_desktop(&dir.join(user), user, &idp, None);
         let operator = machine("bob");
         for (target, link) in [
-            (node_program("helm"), "bin/helm"),
+            (helm4(), "bin/helm"),
             (binary("gatepass-issuer"), "bin/gatepass-issuer"),
             (root().join("deploy"), "home/deploy"),
         ] {

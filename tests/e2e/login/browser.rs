@@ -23,7 +23,7 @@ fn page_report(machine: &Machine) -> String {
 }
 
 #[test]
-#[ignore = "extended: needs Chromium"]
+#[ignore = "tools: needs Chromium"]
 fn landing_page_shows_setup_command_without_hash() {
     let world = World::with_setup(&DIRS, "page", |issuer| {
         issuer.edit(|config| {
@@ -83,7 +83,7 @@ fn landing_page_shows_setup_command_without_hash() {
 }
 
 #[test]
-#[ignore = "extended: needs Chromium"]
+#[ignore = "tools: needs Chromium"]
 fn explicit_login_works_in_chromium() {
     let world = World::new(&DIRS, "chromium");
     let alice = Machine::with_browser(

@@ -139,7 +139,7 @@ fn concurrent_renewals_share_one_refresh() {
 }
 
 #[test]
-#[ignore = "extended: needs a PKCS#11 token"]
+#[ignore = "tools: needs a PKCS#11 token"]
 fn concurrent_renewals_share_one_card_prompt() {
     let world = World::new(&DIRS, "card");
     let (alice, card) = (

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::deploy::helm::install;
 
 #[test]
-#[ignore = "extended: needs a node"]
+#[ignore = "node: needs a node"]
 fn only_allowed_pod_connects_before_and_after_renewal() {
     let (release, _) = install("services", 30_465, "--wait --set podCertificates=true");
     let render_without_api = release.try_shell(&format!(

@@ -14,7 +14,7 @@ use crate::deploy::helm::{install, set_up_user};
 static DIRS: TestDirs = TestDirs::new("pod_notifications");
 
 #[test]
-#[ignore = "extended: needs a node and Helm"]
+#[ignore = "node: needs a node and Helm"]
 fn network_policy_allows_notification_delivery() {
     let (dir, receiver) = (
         DIRS.dir("files"),

@@ -33,7 +33,7 @@ fn assert_last_upgrade_used(method: &str, log: &str) {
 }
 
 #[test]
-#[ignore = "extended: needs a node, Traefik, nginx and HAProxy"]
+#[ignore = "node: needs a node, Traefik, nginx and HAProxy"]
 fn kubectl_works_through_every_proxy() {
     let (node, idp) = (Node::shared(), Idp::start(&DIRS.dir("idp")));
     idp.set(&json!({"ttl": {"IdToken": 60}}));

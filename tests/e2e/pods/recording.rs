@@ -176,7 +176,7 @@ fn assert_fails(command: &mut Command, reason: &str) {
 }
 
 #[test]
-#[ignore = "extended: needs a node, client libraries and asciinema"]
+#[ignore = "node: needs a node, client libraries and asciinema"]
 fn replay_matches_client_output() {
     let fixture = Fixture::new("replay", None);
     let (rosa, auditor) = (fixture.user("rosa"), &fixture.auditor);
@@ -290,7 +290,7 @@ fn replay_matches_client_output() {
 }
 
 #[test]
-#[ignore = "extended: needs a node"]
+#[ignore = "node: needs a node"]
 fn shells_are_recorded_or_refused_with_the_reason() {
     let fixture = Fixture::new("refusals", None);
     let ruth = fixture.user("ruth");
@@ -384,7 +384,7 @@ fn assert_shell_responds(shell: &mut Terminal, prefix: &str) {
 }
 
 #[test]
-#[ignore = "extended: needs a node and SeaweedFS"]
+#[ignore = "node: needs a node and SeaweedFS"]
 fn storage_failure_closes_shells_only_in_required_mode() {
     let bucket = Bucket::start(&DIRS.dir("seaweedfs"));
     let fixture = Fixture::new("failures", Some(&bucket));

@@ -2,7 +2,6 @@
 //! because it waits for five renewals.
 
 use std::fs;
-use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::time::Duration;
 
@@ -12,7 +11,7 @@ use harness::idp::Idp;
 use harness::issuer::IssuerSetup;
 use harness::kubernetes::node::Node;
 use harness::net::http::{Http, free_port};
-use harness::system::paths::{released, unix_time};
+use harness::system::paths::unix_time;
 use harness::system::process::within;
 use harness::system::terminal::Terminal;
 use harness::system::test_dirs::TestDirs;
@@ -60,13 +59,6 @@ fn start_web_server_pod(node: &Node) {
     ]);
 }
 
-fn install_plugin_without_background_renewal(user: &Machine) {
-    let plugin = user.dir.join("bin/kubectl-gatepass");
-    fs::remove_file(&plugin).expect("the harness installed the plugin");
-    symlink(released("7dd4154d", "kubectl-gatepass"), plugin)
-        .expect("the test directory is writable");
-}
-
 /// Counts the credentials that a replica issued to a user, other than delegated ones.
 fn renewal_count(audit_log: &Path, user: &str) -> usize {
     let records = fs::read_to_string(audit_log).expect("the replica has an audit log");
@@ -78,7 +70,7 @@ fn renewal_count(audit_log: &Path, user: &str) -> usize {
 }
 
 #[test]
-#[ignore = "extended: needs a node, git history and client libraries"]
+#[ignore = "node: needs a node and client libraries"]
 fn streams_last_while_their_session_renews() {
     let dir = DIRS.dir("streams");
     let node = Node::shared();
@@ -141,9 +133,6 @@ fn streams_last_while_their_session_renews() {
     let (_demoted, mut demoted_shell) = with_shell(machine("demoted"));
     let (killer, mut killer_shell) = with_shell(machine("killer"));
     let (leaver, mut leaver_shell) = with_shell(machine("leaver"));
-    let outdated = machine("outdated");
-    install_plugin_without_background_renewal(&outdated);
-    let (outdated, mut outdated_shell) = with_shell(outdated);
 
     // The streams stay with the first replica, and all renewals reach the other.
     issuer.forward_only_to(other.port);
@@ -160,12 +149,11 @@ fn streams_last_while_their_session_renews() {
     for (name, shell) in [
         ("disabled", &mut disabled_shell),
         ("killer", &mut killer_shell),
-        ("outdated", &mut outdated_shell),
     ] {
         assert_eq!(close_reason(&issuer, name, since), "not-renewed");
         shell.wait_for("Gatepass closed this shell: your session was not renewed in time");
     }
-    assert_eq!(outdated.whoami()["username"], "outdated");
+    assert_eq!(killer.whoami()["username"], "killer");
 
     other.restart();
 

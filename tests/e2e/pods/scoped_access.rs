@@ -36,7 +36,7 @@ fn user_with_cluster_role(
 }
 
 #[test]
-#[ignore = "extended: needs a node"]
+#[ignore = "node: needs a node"]
 fn container_with_delegated_credential_can_only_read() {
     let (release, _) = install("lent", 30_460, "--wait --set replicas=1");
     let lena = user_with_cluster_role(&release, "lena", "lenders", "cluster-admin");
@@ -114,7 +114,7 @@ fn container_with_delegated_credential_can_only_read() {
 }
 
 #[test]
-#[ignore = "extended: needs a node"]
+#[ignore = "node: needs a node"]
 fn sudo_shell_closes_on_expiry_or_revocation() {
     let values = DIRS.dir("values").join("values.yaml");
     fs::write(

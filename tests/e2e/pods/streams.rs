@@ -14,7 +14,7 @@ use harness::idp::ci_platform::CiPlatform;
 use harness::issuer::{Issuer, IssuerSetup};
 use harness::kubernetes::node::Node;
 use harness::net::http::{Http, free_port};
-use harness::system::paths::{node_program, root, unix_time};
+use harness::system::paths::{helm4, root, unix_time};
 use harness::system::process::{until, within};
 use harness::system::test_dirs::TestDirs;
 use harness::system::timing::assert_no_long_delay;
@@ -343,12 +343,11 @@ impl Scenario<'_> {
 }
 
 #[test]
-#[ignore = "extended: needs a node"]
+#[ignore = "node: needs a node"]
 fn kubectl_behaves_the_same_through_gateway() {
     let gateway = Gateway::new("scenario", |_| {});
     let alice = gateway.administrator("alice");
-    symlink(node_program("helm"), alice.dir.join("bin/helm"))
-        .expect("the scratch directory is new");
+    symlink(helm4(), alice.dir.join("bin/helm")).expect("the scratch directory is new");
     alice.whoami();
 
     let via_gateway = Scenario {
@@ -395,7 +394,7 @@ fn kubectl_behaves_the_same_through_gateway() {
 }
 
 #[test]
-#[ignore = "extended: needs a node"]
+#[ignore = "node: needs a node"]
 fn revocation_closes_all_streams() {
     let gateway = Gateway::new("revoked", |_| {});
     let bob = gateway.administrator("bob");
@@ -477,7 +476,7 @@ fn revocation_closes_all_streams() {
 }
 
 #[test]
-#[ignore = "extended: needs a node and client libraries"]
+#[ignore = "node: needs a node and client libraries"]
 fn client_libraries_exec_in_a_pod() {
     let gateway = Gateway::new("libraries", |_| {});
     gateway.idp.set_user("carol", &json!({}));
@@ -501,7 +500,7 @@ fn client_libraries_exec_in_a_pod() {
 }
 
 #[test]
-#[ignore = "extended: needs a node"]
+#[ignore = "node: needs a node"]
 fn streams_survive_renewal_until_groups_change() {
     let platform = CiPlatform::start(&DIRS.dir("platform"));
     let gateway = Gateway::new("renewals", |config| {
@@ -578,7 +577,7 @@ fn streams_survive_renewal_until_groups_change() {
 }
 
 #[test]
-#[ignore = "extended: needs a node"]
+#[ignore = "node: needs a node"]
 fn rolling_restart_fails_no_client_request() {
     let mut gateway = Gateway::new("rolling", |_| {});
     let alice = gateway.administrator("alice");

@@ -172,7 +172,7 @@ fn older_crd_blocks_the_name_and_warns() {
 }
 
 #[test]
-#[ignore = "extended: needs two control planes"]
+#[ignore = "tools: needs two control planes"]
 fn fleet_block_follows_the_account_where_it_was_never_seen() {
     let dir = DIRS.dir("fleet");
     let idp = Idp::start(&dir.join("idp"));
@@ -290,35 +290,28 @@ fn fleet_block_follows_the_account_where_it_was_never_seen() {
 }
 
 #[test]
-#[ignore = "extended: needs git history"]
+#[ignore = "release: needs git history"]
 fn blocks_work_across_releases() {
-    const RELEASE: &str = "f24d16de";
     let mut world = World::behind_gateway_with(&DIRS, "releases", &[]);
-    let old_replica =
-        world
-            .issuer
-            .replica_from_binary(released(RELEASE, "gatepass-issuer"), "old", |_| {});
+    let old_replica = world
+        .issuer
+        .replica_from_binary(released("gatepass-issuer"), "old", |_| {});
     world.issuer.shut_down();
     let [gina, hana] = ["gina", "hana"].map(|name| machine_as(&world, name, name));
     gina.whoami();
-    let mut old_plugin = gina.command(&released(RELEASE, "kubectl-gatepass").to_string_lossy());
+    let mut old_plugin = gina.command(&released("kubectl-gatepass").to_string_lossy());
     old_plugin.args(["revoke", "--user=gina", "--block", "--kubeconfig"]);
     gina.run(old_plugin.arg(world.cluster.admin_kubeconfig()))
         .expect_ok();
 
-    // The old replica ignores an account from another cluster, but blocks the name.
+    // The old replica enforces what the current plugin writes.
     let revoke = [
         "revoke",
         "--user=hana",
         "--block",
         "--account=wgpt3ylysjjcwdof44ls52t7nq,https://idp.example.com,uid",
     ];
-    let revoked = Operator::new(&world).run(&revoke).expect_ok();
-    assert!(
-        revoked.stderr.contains("Upgrade the issuer"),
-        "{}",
-        revoked.stderr
-    );
+    Operator::new(&world).run(&revoke).expect_ok();
     hana.gatepass(&["login", &world.issuer.url])
         .expect_refused(&["revoked"]);
 

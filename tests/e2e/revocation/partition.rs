@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 static DIRS: TestDirs = TestDirs::new("partition");
 
 #[test]
-#[ignore = "extended: needs minutes of real time"]
+#[ignore = "tools: needs minutes of real time"]
 fn partitioned_replica_does_not_delay_revocation() {
     let world = World::with_webhooks(&DIRS, "partition", |_| {});
     let connected_api = &world.cluster;

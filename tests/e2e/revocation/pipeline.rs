@@ -54,7 +54,7 @@ fn run_job(runner: &Machine, github: &CiPlatform, leaver: &str) -> (bool, String
 }
 
 #[test]
-#[ignore = "extended: needs three control planes"]
+#[ignore = "tools: needs three control planes"]
 fn documented_job_offboards_a_user_in_a_fleet() {
     let dir = DIRS.dir("fleet");
     let idp = Idp::start(&dir.join("idp"));

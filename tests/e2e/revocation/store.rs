@@ -453,7 +453,7 @@ fn partition_fails_closed_only_in_strict_mode() {
 }
 
 #[test]
-#[ignore = "extended: needs minutes of real time"]
+#[ignore = "tools: needs minutes of real time"]
 fn idle_store_stays_fresh_while_etcd_responds() {
     // Use a separate cluster, so that no other test writes to it.
     let cluster = Cluster::start(&DIRS.dir("quiet-cluster"));

@@ -8,7 +8,7 @@ use std::process::{Child, ChildStdout, Stdio};
 
 use harness::client::machine::Machine;
 use harness::net::http::Http;
-use harness::system::paths::{node_modules, node_program, program};
+use harness::system::paths::{helm4, node_modules, program};
 use harness::system::process::until;
 use harness::system::test_dirs::TestDirs;
 use harness::system::timing::assert_no_long_delay;
@@ -317,10 +317,10 @@ fn grant_read(world: &World, group: &str, resources: &[&str], namespace: Option<
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "tools: needs Helm"]
 fn helm_error_explains_that_secrets_are_denied() {
     let (_world, alice) = gateway_and_admin("helm", "10m");
-    let helm = node_program("helm").display().to_string();
+    let helm = helm4().display().to_string();
     alice
         .gatepass(&["lend", "--read", "-n", "default", "--", &helm, "list"])
         .expect_refused(&["it cannot read Secrets, open shells or make changes"]);
@@ -628,7 +628,7 @@ impl McpServer {
 }
 
 #[test]
-#[ignore = "extended: needs k9s and minutes of real time"]
+#[ignore = "tools: needs k9s and minutes of real time"]
 fn delegated_clients_survive_token_renewal() {
     let (world, alice) = gateway_and_admin("renewed", "2m");
     for command in [

@@ -192,7 +192,7 @@ fn two_replicas_report_each_event_once() {
 }
 
 #[test]
-#[ignore = "extended: needs half a minute for timeouts and retries"]
+#[ignore = "tools: needs half a minute for timeouts and retries"]
 fn failing_webhook_does_not_affect_access() {
     let receiver = Receiver::default();
     let mut world = World::with_setup(&DIRS, "failing", with_notifications(&receiver, "json"));

@@ -401,16 +401,17 @@ fn reports_missing_sudo_request_crd() {
 }
 
 #[test]
-#[ignore = "extended: needs an earlier release"]
-fn first_release_rejects_only_scoped_tokens() {
-    let world = World::with_setup(&DIRS, "first-release", with_role(json!({"approval": null})));
+#[ignore = "release: needs an earlier release"]
+fn credentials_work_across_replica_versions() {
+    let world = World::with_setup(
+        &DIRS,
+        "mixed-credentials",
+        with_role(json!({"approval": null})),
+    );
     let (alice, _) = alice_and_bob(&world);
-    let old_replica =
-        world
-            .issuer
-            .replica_from_binary(released("2d50dcc", "gatepass-issuer"), "old", |config| {
-                config["sudo"] = Value::Null
-            });
+    let old_replica = world
+        .issuer
+        .replica_from_binary(released("gatepass-issuer"), "old", |_| {});
     let new_upstream = world.issuer.direct_url();
 
     for (issuing_replica, verifying_replica) in [
@@ -437,25 +438,21 @@ fn first_release_rejects_only_scoped_tokens() {
         };
 
         alice.tunnel_to(&new_upstream);
-        get_pods_at(&new_upstream).expect_ok();
-        // This is the old release's wording.
-        get_pods_at(&old_replica.direct_url)
-            .expect_refused(&["the token is none of this issuer's"]);
+        get_pods_at(&old_replica.direct_url).expect_ok();
 
         alice.tunnel_to(&old_replica.direct_url);
-        get_pods_at(&new_upstream).expect_refused(&["is too old for this command"]);
+        get_pods_at(&new_upstream).expect_ok();
     }
 }
 
 #[test]
-#[ignore = "extended: needs an earlier release"]
+#[ignore = "release: needs an earlier release"]
 fn approval_works_across_replica_versions() {
     let world = World::with_setup(&DIRS, "mixed", with_role(json!({})));
     let (alice, bob) = alice_and_bob(&world);
-    let old_replica =
-        world
-            .issuer
-            .replica_from_binary(released("850432c", "gatepass-issuer"), "old", |_| {});
+    let old_replica = world
+        .issuer
+        .replica_from_binary(released("gatepass-issuer"), "old", |_| {});
     let new_upstream = world.issuer.direct_url();
     for (requester_replica, approver_replica) in [
         (&old_replica.direct_url, &new_upstream),

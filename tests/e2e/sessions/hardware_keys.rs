@@ -57,19 +57,19 @@ fn assert_one_signature_per_operation(name: &'static str, new_token: fn(&Path) -
 }
 
 #[test]
-#[ignore = "extended: needs a PKCS#11 token"]
+#[ignore = "tools: needs a PKCS#11 token"]
 fn card_signs_once_per_login_renewal_and_logout() {
     assert_one_signature_per_operation("card", Pkcs11Token::softhsm);
 }
 
 #[test]
-#[ignore = "extended: needs a PKCS#11 token"]
+#[ignore = "tools: needs a PKCS#11 token"]
 fn tpm_signs_once_per_login_renewal_and_logout() {
     assert_one_signature_per_operation("tpm", Pkcs11Token::tpm);
 }
 
 #[test]
-#[ignore = "extended: needs a PKCS#11 token"]
+#[ignore = "tools: needs a PKCS#11 token"]
 fn copied_files_cannot_renew_without_the_card() {
     let world = World::with_clock(&DIRS, "copied", -3600);
     let [alice_card, mallory_card] =
@@ -108,7 +108,7 @@ fn copied_files_cannot_renew_without_the_card() {
 }
 
 #[test]
-#[ignore = "extended: needs a PKCS#11 token"]
+#[ignore = "tools: needs a PKCS#11 token"]
 fn reports_missing_card_or_wrong_pin_without_login() {
     let world = World::new(&DIRS, "no-card");
     let (alice, card) = (
@@ -137,7 +137,7 @@ fn reports_missing_card_or_wrong_pin_without_login() {
 }
 
 #[test]
-#[ignore = "extended: needs a PKCS#11 token"]
+#[ignore = "tools: needs a PKCS#11 token"]
 fn logout_stops_signing_after_a_failure() {
     let world = World::new(&DIRS, "failed-logout");
     let (alice, card) = (
@@ -160,7 +160,7 @@ fn logout_stops_signing_after_a_failure() {
 }
 
 #[test]
-#[ignore = "extended: needs a PKCS#11 token"]
+#[ignore = "tools: needs a PKCS#11 token"]
 fn hanging_agent_times_out_after_a_minute() {
     let world = World::new(&DIRS, "hung");
     let (alice, card) = (
@@ -180,7 +180,7 @@ fn hanging_agent_times_out_after_a_minute() {
 }
 
 #[test]
-#[ignore = "extended: needs a PKCS#11 token"]
+#[ignore = "tools: needs a PKCS#11 token"]
 fn request_for_touch_is_visible_while_stderr_is_captured() {
     let world = World::new(&DIRS, "captured");
     let alice = world.machine("alice");
@@ -199,7 +199,7 @@ fn request_for_touch_is_visible_while_stderr_is_captured() {
 }
 
 #[test]
-#[ignore = "extended: needs a PKCS#11 token"]
+#[ignore = "tools: needs a PKCS#11 token"]
 fn retried_request_reuses_its_signature() {
     let mut interceptor = None;
     let world = World::with_setup(&DIRS, "retry", |setup| {
@@ -232,7 +232,7 @@ fn retried_request_reuses_its_signature() {
 }
 
 #[test]
-#[ignore = "extended: needs a PKCS#11 token"]
+#[ignore = "tools: needs a PKCS#11 token"]
 fn key_suggested_by_doctor_replaces_the_session() {
     let world = World::new(&DIRS, "doctor");
     let (alice, card) = (

@@ -207,7 +207,7 @@ fn profiles_have_independent_sessions() {
 }
 
 #[test]
-#[ignore = "extended: needs the second identity provider"]
+#[ignore = "tools: needs the second identity provider"]
 fn same_subject_at_two_providers_is_two_users() {
     let world = World::with_clock(&DIRS, "providers", -3600);
     let nano = NanoIdp::start_with_clock(&world.dir.join("nano"), world.clock.as_ref());

@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 use harness::client::machine::{Browser, CommandOutput, Keyring, Machine};
 use harness::issuer::IssuerSetup;
 use harness::system::kernel_keyring::require_kernel_keyring;
-use harness::system::paths::released;
 use harness::system::process::until;
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;
@@ -251,7 +250,7 @@ fn falls_back_to_memory_without_secret_service() {
 }
 
 #[test]
-#[ignore = "extended: needs root"]
+#[ignore = "tools: needs root"]
 fn administrators_who_share_root_have_separate_sessions() {
     let world = World::new(&DIRS, "administrators");
     let alice = machine_with_keyring(&world, "alice", Keyring::NoBus);
@@ -462,7 +461,6 @@ fn session_survives_restart_of_keyring_without_password() {
 }
 
 #[test]
-#[ignore = "extended: needs git history"]
 fn opens_session_stored_as_plain_json() {
     let world = World::new(&DIRS, "upgrade");
     for (name, keyring) in [
@@ -470,18 +468,16 @@ fn opens_session_stored_as_plain_json() {
         ("no-password", Keyring::NoPassword),
     ] {
         let alice = machine_with_keyring(&world, name, keyring);
-        // That release could use a keyring without a password only after another program had opened
-        // it.
-        let mut other_program = alice.command("secret-tool");
-        run_with_stdin(
-            other_program.args(["store", "--label=browser", "of", "browser"]),
-            b"secret",
+        whoami(&alice);
+
+        // Some 0.1.0 plugins stored the session without encoding it.
+        let session = alice.stored_sessions().remove(0).to_string();
+        assert!(
+            session.contains(r"\n"),
+            "the keyring has something to unescape"
         );
-        let old_plugin = released("f24d16de", "kubectl-gatepass");
-        let mut login = alice.command(old_plugin.to_str().expect("a UTF-8 path"));
-        alice
-            .run(login.args(["login", &world.issuer.url]))
-            .expect_ok();
+        overwrite_session(&alice, "--collection=default", session.as_bytes());
+
         restart_keyring(&alice);
         alice.forget_credential();
         whoami(&alice);
@@ -649,7 +645,7 @@ fn login_removes_duplicate_session_items() {
 }
 
 #[test]
-#[ignore = "extended: needs root"]
+#[ignore = "tools: needs root"]
 fn login_works_if_disk_is_full() {
     let world = World::new(&DIRS, "disk-full");
     let alice = machine_with_keyring(&world, "alice", Keyring::NoBus);
@@ -692,7 +688,7 @@ fn in_mount_namespace(machine: &Machine, script: &str) -> CommandOutput {
 }
 
 #[test]
-#[ignore = "extended: needs root"]
+#[ignore = "tools: needs root"]
 fn unwritable_home_allows_renewal_but_no_auto_login() {
     // Log in 660 seconds in the past, so that in the present the certificate has expired.
     let world = World::with_clock(&DIRS, "unwritable", -660);
@@ -728,7 +724,7 @@ fn unwritable_home_allows_renewal_but_no_auto_login() {
 }
 
 #[test]
-#[ignore = "extended: needs root"]
+#[ignore = "tools: needs root"]
 fn read_only_home_needs_only_one_login() {
     let world = World::new(&DIRS, "image");
     let alice = machine_with_keyring(&world, "alice", Keyring::NoBus);
@@ -772,7 +768,7 @@ fn login_and_logout_work_with_shared_session() {
 }
 
 #[test]
-#[ignore = "extended: needs root"]
+#[ignore = "tools: needs root"]
 fn tolerates_squatted_shared_memory_directory() {
     let world = World::new(&DIRS, "taken");
     let alice = machine_with_keyring(&world, "alice", Keyring::NoBus);
@@ -790,7 +786,7 @@ fn tolerates_squatted_shared_memory_directory() {
 }
 
 #[test]
-#[ignore = "extended: needs root"]
+#[ignore = "tools: needs root"]
 fn root_leaves_no_root_owned_files_in_user_home() {
     let world = World::new(&DIRS, "sudo");
     let alice = machine_with_keyring(&world, "alice", Keyring::NoBus);
@@ -815,7 +811,7 @@ fn root_leaves_no_root_owned_files_in_user_home() {
 }
 
 #[test]
-#[ignore = "extended: needs root"]
+#[ignore = "tools: needs root"]
 fn falls_back_to_memory_if_kernel_quota_is_full() {
     let world = World::new(&DIRS, "quota");
     let alice = machine_with_keyring(&world, "alice", Keyring::NoBus);

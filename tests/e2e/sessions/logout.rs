@@ -366,7 +366,7 @@ fn logout_does_not_affect_other_machines() {
 }
 
 #[test]
-#[ignore = "extended: needs the second identity provider"]
+#[ignore = "tools: needs the second identity provider"]
 fn logout_all_continues_if_one_provider_is_down() {
     let (world, alice, first_token) = logged_in("all");
     let nano = NanoIdp::start(&world.dir.join("nano"));

@@ -32,7 +32,7 @@ fn cookie_value(tab: &Tab) -> String {
 }
 
 #[test]
-#[ignore = "extended: needs Chromium and a node"]
+#[ignore = "node: needs Chromium and a node"]
 fn isolates_pod_pages_from_dashboard_origin() {
     let fixture = Fixture::new("pod");
     let tab = fixture.browser("dora", "shop", "/ui/");
@@ -60,7 +60,7 @@ fn isolates_pod_pages_from_dashboard_origin() {
 }
 
 #[test]
-#[ignore = "extended: needs Chromium and a node"]
+#[ignore = "node: needs Chromium and a node"]
 fn rejects_cross_origin_requests() {
     let fixture = Fixture::new("sites");
     let tab = fixture.browser("sam", "security", "/ui/");
@@ -130,7 +130,7 @@ fn rejects_cross_origin_requests() {
 }
 
 #[test]
-#[ignore = "extended: needs Chromium and a node"]
+#[ignore = "node: needs Chromium and a node"]
 fn stolen_cookie_has_limited_use() {
     let fixture = Fixture::new("stolen");
     let tab = fixture.browser("stella", "shop", "/ui/");
@@ -188,7 +188,7 @@ fn stolen_cookie_has_limited_use() {
 }
 
 #[test]
-#[ignore = "extended: needs Chromium and a node"]
+#[ignore = "node: needs Chromium and a node"]
 fn prevents_session_fixation() {
     let fixture = Fixture::new("planted");
     let mallory = fixture.browser("mal", "shop", "/ui/");

@@ -20,7 +20,7 @@ const WATCH_SOCKETS: &str = r#"window.received = []; window.WebSocket = class ex
 }; 0"#;
 
 #[test]
-#[ignore = "extended: needs Chromium and a node"]
+#[ignore = "node: needs Chromium and a node"]
 fn replay_matches_dashboard_output() {
     let fixture = Fixture::new("recording");
     let auditor = Auditor::new(&fixture.dir, &fixture.dir.join("store").to_string_lossy());

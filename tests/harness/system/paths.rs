@@ -9,6 +9,7 @@ use std::process::Command;
 use std::sync::LazyLock;
 
 use crate::system::optional::{require_linux, skip};
+use crate::system::releases;
 
 /// The repository's root.
 pub fn root() -> &'static Path {
@@ -60,18 +61,26 @@ pub fn control_plane(program: &str) -> PathBuf {
     }
 }
 
-/// The path of a node binary, or of a client that is installed with the node, such as Helm.
+/// The path of a node binary, or of a client that is installed with the node.
 pub fn node_program(program: &str) -> PathBuf {
     extended_dependency("kubernetes/1.37").join(program)
 }
 
+pub fn helm4() -> PathBuf {
+    extended_dependency("helm4/bin/helm")
+}
+
 /// The programs of Helm 3 and Helm 4.
 pub fn helm_versions() -> [PathBuf; 2] {
-    [extended_dependency("helm3/bin/helm"), node_program("helm")]
+    [extended_dependency("helm3/bin/helm"), helm4()]
 }
 
 pub fn kubeadm() -> PathBuf {
     extended_dependency("kubeadm/bin/kubeadm")
+}
+
+pub fn controller_manager() -> PathBuf {
+    extended_dependency("kubeadm/bin/kube-controller-manager")
 }
 
 /// The directory that has OpenTofu in `bin`, and its Kubernetes provider in `plugins`.
@@ -94,9 +103,9 @@ pub fn crds() -> PathBuf {
     extended_dependency("crds")
 }
 
-/// A Gatepass binary as released at `commit`.
-pub fn released(commit: &str, program: &str) -> PathBuf {
-    extended_dependency(&format!("releases/{commit}/{program}"))
+/// A Gatepass binary of the previous release.
+pub fn released(program: &str) -> PathBuf {
+    extended_dependency(&format!("releases/{}/{program}", releases::previous()))
 }
 
 /// The root directory of a Linux system.
@@ -129,12 +138,12 @@ pub fn keycloak() -> PathBuf {
 }
 
 pub fn k9s() -> PathBuf {
-    extended_dependency("k9s/k9s")
+    extended_dependency("k9s/bin/k9s")
 }
 
 /// krew, kubectl's package manager.
 pub fn krew() -> PathBuf {
-    extended_dependency("k9s/krew")
+    extended_dependency("krew/krew")
 }
 
 /// The directory whose `node_modules` holds the identity provider's packages.
@@ -258,15 +267,18 @@ pub fn code_blocks(document: &str, language: &str) -> Vec<String> {
         .collect()
 }
 
-/// Returns a path under `target/` that only `make test-extended` installs. In the standard tier,
-/// this panics even if the path exists, so that an author who forgets to mark a test as extended
-/// sees it fail locally.
+/// Returns a path under `target/` that only some groups of tests install. `tests/run` names the
+/// components of the group that it runs. Any other one panics even if it exists, so that a test
+/// which would fail on a new machine also fails on its author's.
 fn extended_dependency(path: &str) -> PathBuf {
+    let is_installed_by_group = env_var("GATEPASS_COMPONENTS").is_none_or(|components| {
+        std::env::split_paths(&components).any(|component| Path::new(path).starts_with(component))
+    });
     assert!(
-        env_var("GATEPASS_TIER").is_none_or(|tier| tier != "standard"),
-        "the standard tier does not install target/{path}: mark this test #[ignore = \"extended: \
-         needs …\"]"
+        is_installed_by_group,
+        "this test's group does not install target/{path}: see tests/install/groups.py"
     );
+
     require_installed(root().join("target").join(path))
 }
 

@@ -4,8 +4,7 @@
 pub fn all() -> impl DoubleEndedIterator<Item = &'static str> {
     include_str!("../../releases.txt")
         .lines()
-        .filter(|line| !line.starts_with('#'))
-        .filter_map(|line| line.split_whitespace().next())
+        .filter(|line| !line.is_empty() && !line.starts_with('#'))
 }
 
 /// The commit of the newest release.

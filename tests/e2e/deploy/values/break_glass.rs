@@ -35,7 +35,7 @@ fn render_with_file(flag: &str, contents: &str) -> Rendered {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn chart_has_no_break_glass_by_default() {
     let objects = json!(Rendered::new(&json!({})).0).to_string();
 
@@ -43,7 +43,7 @@ fn chart_has_no_break_glass_by_default() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn chart_configures_kit_with_its_binding() {
     let kit = cluster_kit();
     let rendered = render_with_file("--set-file=breakGlass[0].kit", &kit);
@@ -61,7 +61,7 @@ fn chart_configures_kit_with_its_binding() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn cluster_opts_in_to_fleet_kit() {
     let values = json!({"breakGlass": [{"kit": copied(&fleet_kit()), "fleet": true}]});
 
@@ -71,7 +71,7 @@ fn cluster_opts_in_to_fleet_kit() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn documented_fleet_values_keep_cluster_kit() {
     let indented = |kit: &str| copied(kit).trim().replace('\n', "\n    ");
     let values = code_blocks("docs/break-glass.md", "yaml")
@@ -88,7 +88,7 @@ fn documented_fleet_values_keep_cluster_kit() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn rejects_kits_that_cannot_work() {
     let kit = copied(&cluster_kit());
     let share = format!("{}-----BEGIN AGE ENCRYPTED FILE-----\n", cluster_kit());

@@ -42,7 +42,7 @@ fn with_features() -> Value {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn null_counts_as_not_set_or_is_refused_by_name() {
     let chart = root().join("deploy/chart");
     let schema = std::fs::read(chart.join("values.schema.json")).expect("the chart has a schema");
@@ -74,7 +74,7 @@ fn null_counts_as_not_set_or_is_refused_by_name() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn null_removes_settings_that_work_without_a_value() {
     let rendered = Rendered::new(&REMOVABLE.into_iter().fold(with_features(), with_null));
 
@@ -92,7 +92,7 @@ fn null_removes_settings_that_work_without_a_value() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn empty_section_of_config_is_refused_by_name() {
     for section in ["authentication", "listen", "signer"] {
         for api_server in ["", "https://api.example.com"] {
@@ -111,7 +111,7 @@ fn vault() -> Value {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn vault_token_needs_no_role() {
     let rendered = Rendered::new(&json!({
         "signer": {"vault": with_null(vault(), "/role")},
@@ -124,7 +124,7 @@ fn vault_token_needs_no_role() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn key_service_setting_may_be_null_only_if_config_sets_it() {
     let aws = json!({"key": "arn:aws:kms:eu-west-1:111122223333:key/id"});
     for (name, signer, key) in [
@@ -149,7 +149,7 @@ fn key_service_setting_may_be_null_only_if_config_sets_it() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm"]
+#[ignore = "chart: needs Helm"]
 fn null_is_refused_where_an_agent_or_role_needs_a_value() {
     let agent = json!({"image": "agent:1", "module": "/libhsm.so", "pinSecret": "pin"});
     for key in ["image", "module", "pinSecret"] {

@@ -141,7 +141,7 @@ fn accepts_the_same_impersonation_as_the_api_server() {
 }
 
 #[test]
-#[ignore = "extended: needs Kubernetes 1.36 or later"]
+#[ignore = "node: needs Kubernetes 1.36 or later"]
 fn constrained_verbs_work_where_the_version_is_restricted() {
     let world = World::behind_gateway_with(&DIRS, "restricted-version", &[]);
     create_roles(&world);

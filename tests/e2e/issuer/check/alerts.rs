@@ -25,7 +25,7 @@ fn wait_for_sample(issuer: &Issuer, sample: &str) {
 }
 
 #[test]
-#[ignore = "extended: needs promtool"]
+#[ignore = "tools: needs promtool"]
 fn rules_fire_only_when_they_should() {
     let output = Command::new(root().join("target/prometheus/usr/bin/promtool"))
         .args(["test", "rules", "tests/e2e/issuer/check/alerts.yaml"])
@@ -37,7 +37,7 @@ fn rules_fire_only_when_they_should() {
 }
 
 #[test]
-#[ignore = "extended: needs a minute for two probes"]
+#[ignore = "tools: needs a minute for two probes"]
 fn reports_a_lost_permission_to_impersonate_groups() {
     let world = World::behind_gateway_with(&DIRS, "impersonation", &[]);
     let replace_resource = |old: &str, new: &str| {

@@ -81,7 +81,7 @@ fn only_warns_about_a_role_that_lists_the_allowed_names() {
 }
 
 #[test]
-#[ignore = "extended: needs 30 seconds for a probe"]
+#[ignore = "tools: needs 30 seconds for a probe"]
 fn does_not_run_the_token_program_again() {
     let world = World::behind_gateway_with(&DIRS, "token-program", &[]);
     let text = fs::read_to_string(world.cluster.issuer_kubeconfig()).expect("init wrote the file");
@@ -121,7 +121,7 @@ fn does_not_run_the_token_program_again() {
 }
 
 #[test]
-#[ignore = "extended: needs Kubernetes 1.37"]
+#[ignore = "node: needs Kubernetes 1.37"]
 fn reports_the_loss_of_either_constrained_rule() {
     let world = World::behind_gateway_with(&DIRS, "constrained", &[]);
     let role = world

@@ -107,7 +107,7 @@ fn wait_for_new_pods(release: &Release<'_>) {
 }
 
 #[test]
-#[ignore = "extended: needs a node and Helm"]
+#[ignore = "node: needs a node and Helm"]
 fn external_signer_makes_stolen_secret_useless() {
     let (release, _) = install("moving", 30_463, "--wait");
     release.idp.set_user("kim", &json!({"groups": ["moving"]}));
@@ -164,7 +164,7 @@ fn external_signer_makes_stolen_secret_useless() {
 }
 
 #[test]
-#[ignore = "extended: needs a node and Helm"]
+#[ignore = "node: needs a node and Helm"]
 fn agent_sidecar_recovers_without_restart() {
     let release = prepare("sidecar", 30_464);
     release.kubectl("label namespace sidecar pod-security.kubernetes.io/enforce=restricted");
