@@ -19,6 +19,7 @@ mod marker;
 pub mod page;
 pub mod people;
 pub mod proxy;
+pub mod pruned;
 pub mod revocation;
 pub mod sudo;
 mod token;

@@ -9,6 +9,7 @@ use std::io::Write;
 use std::time::Duration;
 
 pub use deletion::unrevoke;
+use gatepass_api::pruned::PrunedJson;
 use gatepass_api::revocation::spread::{ReportedAccount, to_object};
 use gatepass_api::revocation::status::{ACCEPTED, Account, Status};
 use gatepass_api::revocation::verdict::{
@@ -21,7 +22,7 @@ use gatepass_terminal::Screen;
 pub use list::revocations;
 use reqwest::{Method, StatusCode};
 use serde::{Deserialize as _, Serialize};
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use crate::cli::{OutputFormat, RevokeArgs};
@@ -361,7 +362,7 @@ async fn read_statuses(api: &Api, revocations: &[Revocation]) -> Result<Vec<Stat
     let mut statuses = Vec::new();
     for Revocation { metadata, spec, .. } in revocations {
         let path = revocations_path(&format!("/{}", metadata.name));
-        let stored: Value = api.get(&path).await.map_err(|error| error.to_string())?;
+        let PrunedJson(stored) = api.get(&path).await.map_err(|error| error.to_string())?;
 
         let blocks_issuance = stored["spec"]["blockIssuance"] == true;
         if stored["spec"]["target"] != json!(spec.target) || blocks_issuance != spec.block_issuance
@@ -376,6 +377,7 @@ async fn read_statuses(api: &Api, revocations: &[Revocation]) -> Result<Vec<Stat
 #[cfg(test)]
 mod tests {
     use gatepass_api::revocation::RevocationSpec;
+    use serde_json::Value;
 
     use super::*;
     use crate::kubernetes::api::tests::fake_api;

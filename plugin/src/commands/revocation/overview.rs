@@ -1,11 +1,12 @@
 //! The table that `revocations` shows at a terminal.
 
+use gatepass_api::pruned::PrunedJson;
 use gatepass_api::revocation::status::Status;
 use gatepass_api::revocation::{CHECKED, Target, UNKNOWN_NAME};
 use gatepass_client::os::clock::from_rfc3339;
 use gatepass_client::text::escape::Escaped;
 use gatepass_terminal::{Screen, Tone, shorten};
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 use time::{Duration, OffsetDateTime};
 use unicode_width::UnicodeWidthStr as _;
@@ -22,10 +23,17 @@ const REASON_HEADER: &str = "REASON";
 /// The issuer names the revocations for logouts with these prefixes.
 const LOGOUT_PREFIXES: [&str; 2] = ["logout-", "backchannel-"];
 
-/// A Kubernetes list. Its items stay untyped, so that they are printed with every field.
+/// A Kubernetes list. Its items stay untyped, so that they are printed with every field that
+/// kubectl shows.
 #[derive(Deserialize)]
 pub(super) struct ObjectList {
+    #[serde(deserialize_with = "pruned_items")]
     pub(super) items: Vec<Value>,
+}
+
+fn pruned_items<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Value>, D::Error> {
+    let items = Vec::<PrunedJson>::deserialize(deserializer)?;
+    Ok(items.into_iter().map(|item| item.0).collect())
 }
 
 /// One line of the table, escaped.

@@ -2,6 +2,7 @@
 
 use std::io::Write;
 
+use gatepass_api::pruned::PrunedJson;
 use gatepass_api::revocation::spread::companion_name;
 use gatepass_client::error::{CommandError as _, Error};
 use gatepass_escape::{Escaped, check_typed_name};
@@ -121,7 +122,7 @@ async fn delete(
 }
 
 fn has_finalizer(response: &[u8]) -> bool {
-    let object: Value = serde_json::from_slice(response).unwrap_or_default();
+    let PrunedJson(object) = serde_json::from_slice(response).unwrap_or_default();
     object["metadata"]["finalizers"][0].is_string()
 }
 
@@ -157,5 +158,29 @@ mod tests {
             delete(&api, |_, _| true).await,
             Err(ApiError::Malformed(_))
         ));
+    }
+
+    fn deep_revocation() -> Value {
+        let fields = (0..150).fold(json!({}), |inner, _| json!({"f:a": inner}));
+        json!({"metadata": {
+            "name": "deep",
+            "finalizers": ["example.com/hold"],
+            "managedFields": [{"fieldsV1": fields}],
+        }})
+    }
+
+    #[tokio::test]
+    async fn deletes_a_revocation_with_deep_metadata() {
+        let list = json!({"items": [deep_revocation()]});
+        let (api, _fake) = fake_api(vec![(200, list), (200, json!({}))]);
+
+        let reply = delete(&api, |_, _| true).await.unwrap();
+
+        assert_eq!(reply.details.unwrap().revocations, ["deep"]);
+    }
+
+    #[test]
+    fn finds_a_finalizer_beside_deep_metadata() {
+        assert!(has_finalizer(deep_revocation().to_string().as_bytes()));
     }
 }

@@ -59,14 +59,7 @@ pub fn revocations(
 }
 
 async fn list_revocations(api: &Api) -> Result<Reply<Revocations>, ApiError> {
-    let ObjectList { mut items } = api.get(&revocations_path("")).await?;
-
-    // Omit `managedFields`, as kubectl does.
-    for item in &mut items {
-        if let Some(Value::Object(metadata)) = item.get_mut("metadata") {
-            metadata.remove("managedFields");
-        }
-    }
+    let ObjectList { items } = api.get(&revocations_path("")).await?;
 
     Ok(Reply::new(
         Outcome::Listed,

@@ -1,5 +1,7 @@
 //! The counterpart of [`own_session`] for a cluster that is called without kubectl.
 
+use serde::de::IgnoredAny;
+
 use crate::commands::revocation::own_session;
 use crate::kubernetes::api::{Api, ApiError, revocations_path};
 
@@ -8,9 +10,7 @@ pub(super) async fn create(
     api: &Api,
     create: impl Future<Output = Result<(), ApiError>>,
 ) -> Result<bool, ApiError> {
-    let list = api
-        .get::<serde_json::Value>(&revocations_path("?limit=1"))
-        .await;
+    let list = api.get::<IgnoredAny>(&revocations_path("?limit=1")).await;
     let had_access = list.is_ok();
 
     match create.await {
@@ -21,14 +21,15 @@ pub(super) async fn create(
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{Value, json};
+    use serde_json::json;
 
     use super::*;
     use crate::kubernetes::api::tests::fake_api;
 
     #[tokio::test]
     async fn refusal_counts_only_after_access() {
-        let allowed = (200, json!({}));
+        let deep_list = (0..150).fold(json!({}), |inner, _| json!([inner]));
+        let allowed = (200, deep_list);
         let revoked = (403, json!({"message": "Gatepass: access was revoked"}));
         let forbidden = (403, json!({"message": "cannot create revocations"}));
         for (before, during, expected) in [
@@ -38,7 +39,7 @@ mod tests {
             (&allowed, &forbidden, None),
         ] {
             let (api, _fake) = fake_api(vec![before.clone(), during.clone()]);
-            let request = async { api.get::<Value>("/").await.map(drop) };
+            let request = async { api.get::<IgnoredAny>("/").await.map(drop) };
             assert_eq!(
                 create(&api, request).await.ok(),
                 expected,
