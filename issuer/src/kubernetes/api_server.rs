@@ -16,6 +16,7 @@ mod shared_body;
 mod tcp;
 #[cfg(test)]
 pub(crate) mod test_support;
+mod token;
 mod transport;
 
 use std::error::Error;
@@ -24,6 +25,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
+use axum::http::header::AUTHORIZATION;
 use axum::http::uri::InvalidUri;
 use axum::http::{Request, Response, StatusCode};
 pub(crate) use batch::batched;
@@ -44,6 +46,7 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName};
 pub(crate) use sampling::sample;
 use tcp::HANDSHAKE_TIMEOUT;
+use token::TokenFile;
 use tower::util::{BoxCloneSyncService, option_layer};
 use tower::{BoxError, Layer as _, ServiceExt as _, service_fn};
 use transport::Transport;
@@ -51,7 +54,12 @@ use url::Url;
 
 /// An HTTP client for the API server that authenticates with the configured credentials.
 #[derive(Clone)]
-pub(crate) struct ApiServer(BoxCloneSyncService<Request<Body>, Response<Body>, BoxError>);
+pub(crate) struct ApiServer {
+    service: BoxCloneSyncService<Request<Body>, Response<Body>, BoxError>,
+    /// For requests that do not name a user themselves.
+    impersonation: ImpersonationHeaders,
+    namespace: Arc<str>,
+}
 
 /// A source of clients, for callers that care which of several API servers they reach.
 pub(crate) trait Connections: Send + Sync {
@@ -71,7 +79,8 @@ pub(crate) struct Endpoint {
     config: Config,
     tls: ClientConfig,
     server_name: ServerName<'static>,
-    /// The service account token is rotated while the issuer runs, and this layer reloads it.
+    token_file: Option<Arc<TokenFile>>,
+    /// Adds any other credential that is sent in a header.
     auth: Option<AuthLayer>,
     impersonation: ImpersonationHeaders,
     transport: Arc<Transport>,
@@ -81,9 +90,18 @@ impl Endpoint {
     pub(crate) fn new(config: &Config) -> Result<Self, kube::Error> {
         let tls = tls_config(config)?;
         let server_name = server_name(config)?;
+
+        token::check_inline(&config.auth_info)?;
+        let token_file = TokenFile::of(&config.auth_info)?.map(Arc::new);
+        let auth = match token_file {
+            Some(_) => None,
+            None => config.auth_layer()?,
+        };
+
         Ok(Self {
             config: config.clone(),
-            auth: config.auth_layer()?,
+            token_file,
+            auth,
             impersonation: ImpersonationHeaders::new(&config.auth_info)?,
             transport: Arc::new(Transport::new(config, &tls, &server_name)),
             tls,
@@ -92,18 +110,24 @@ impl Endpoint {
     }
 
     fn api_server(&self, transport: Arc<Transport>) -> ApiServer {
-        let service = service_fn(move |request| {
+        let token_file = self.token_file.clone();
+        let service = service_fn(move |mut request: Request<Body>| {
+            if let Some(file) = &token_file {
+                request.headers_mut().insert(AUTHORIZATION, file.header());
+            }
+
             let transport = Arc::clone(&transport);
             // Box the future, which each layer would otherwise copy.
             Box::pin(async move { transport.send(request).await })
         });
 
-        let impersonation = self.impersonation.clone();
         let service = option_layer(self.auth.as_ref()).layer(service);
-        let service =
-            service.map_request(move |request: Request<Body>| impersonation.add_to(request));
         let service = self.config.base_uri_layer().layer(service);
-        ApiServer(BoxCloneSyncService::new(service))
+        ApiServer {
+            service: BoxCloneSyncService::new(service),
+            impersonation: self.impersonation.clone(),
+            namespace: self.config.default_namespace.as_str().into(),
+        }
     }
 }
 
@@ -134,28 +158,49 @@ impl ApiServer {
     /// A client with the same credentials and connections, which sends the impersonation settings
     /// of `user`.
     pub(crate) fn impersonating(&self, user: &AuthInfo) -> Result<Self, kube::Error> {
-        let headers = ImpersonationHeaders::new(user)?;
-        let add_headers = move |request: Request<Body>| headers.add_to(request);
+        Ok(Self {
+            impersonation: ImpersonationHeaders::new(user)?,
+            ..self.clone()
+        })
+    }
 
-        let service = self.0.clone().map_request(add_headers);
-        Ok(Self(BoxCloneSyncService::new(service)))
+    /// A client that ignores the kubeconfig's `as`. It acts as the account that impersonates the
+    /// gateway's users, so use it to ask about that account.
+    pub(crate) fn without_impersonation(&self) -> Self {
+        Self {
+            impersonation: ImpersonationHeaders::default(),
+            ..self.clone()
+        }
     }
 
     pub(crate) fn into_client(self) -> kube::Client {
-        let to_body = |request: Request<kube::client::Body>| request.map(Body::new);
-        kube::Client::new(self.0.map_request(to_body), "default")
+        let Self {
+            service,
+            impersonation,
+            namespace,
+        } = self;
+        let prepare = move |request: Request<kube::client::Body>| {
+            impersonation.add_to(request.map(Body::new))
+        };
+        kube::Client::new(service.map_request(prepare), &*namespace)
     }
 
     /// An API server that is a function.
     #[cfg(test)]
-    pub(crate) fn fake(respond: fn() -> Response<Body>) -> Self {
-        Self(BoxCloneSyncService::new(service_fn(move |_| {
-            std::future::ready(Ok(respond()))
-        })))
+    pub(crate) fn fake(
+        respond: impl Fn(Request<Body>) -> Response<Body> + Clone + Send + Sync + 'static,
+    ) -> Self {
+        let service = service_fn(move |request| std::future::ready(Ok(respond(request))));
+        Self {
+            service: BoxCloneSyncService::new(service),
+            impersonation: ImpersonationHeaders::default(),
+            namespace: "default".into(),
+        }
     }
 
     pub(crate) async fn send(&self, request: Request<Body>) -> Result<Response<Body>, BoxError> {
-        self.0.clone().oneshot(request).await
+        let request = self.impersonation.add_to(request);
+        self.service.clone().oneshot(request).await
     }
 
     /// Whether the API server rejects the issuer's credentials. If it does, even public endpoints
@@ -259,6 +304,9 @@ pub(crate) async fn config_from_kubeconfig(
     let proxy = current_cluster(&kubeconfig).and_then(|cluster| cluster.proxy_url.clone());
     let mut config =
         Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await?;
+    // Replicas must agree on a namespace that exists, whatever their contexts name.
+    config.default_namespace = "default".into();
+
     // Choose the proxy here, because kube honors the proxy environment variables but ignores
     // `NO_PROXY`.
     if proxy.is_none_or(|proxy| proxy.is_empty()) {

@@ -11,7 +11,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 const ESCAPED_IN_KEYS: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
 
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(super) struct ImpersonationHeaders(Arc<HeaderMap>);
 
 impl ImpersonationHeaders {

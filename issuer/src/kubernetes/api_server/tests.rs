@@ -89,21 +89,26 @@ async fn trusts_self_signed_certificate_only_if_pinned() {
     assert!(error.contains("not valid for name"), "{error}");
 }
 
-/// The attributes that the server is asked to impersonate, if the kubeconfig sets all of them.
-async fn impersonated_attributes(request: Builder) -> Vec<String> {
+/// The request line and headers that the server gets from this user of a kubeconfig.
+async fn received_head(user: &str, request: Builder) -> String {
     let (tls, ca) = acceptor_and_ca();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("https://{}", listener.local_addr().unwrap());
     let mut config = anonymous_config(&url, Some(&ca)).unwrap();
-    let user =
-        "{as: jörg, as-uid: ü1, as-groups: [dev, 運用], as-user-extra: {a.test/site: [Köln]}}";
     config.auth_info = serde_saphyr::from_str(user).unwrap();
 
     let api_server = ApiServer::new(&config).unwrap();
     let request = request.body(Body::empty()).unwrap();
     tokio::spawn(async move { api_server.send(request).await });
     let (stream, _) = listener.accept().await.unwrap();
-    let head = read_head(&mut tls.accept(stream).await.unwrap()).await;
+    read_head(&mut tls.accept(stream).await.unwrap()).await
+}
+
+/// The attributes that the server is asked to impersonate, if the kubeconfig sets all of them.
+async fn impersonated_attributes(request: Builder) -> Vec<String> {
+    let user =
+        "{as: jörg, as-uid: ü1, as-groups: [dev, 運用], as-user-extra: {a.test/site: [Köln]}}";
+    let head = received_head(user, request).await;
 
     let mut attributes: Vec<_> = head
         .lines()
@@ -228,4 +233,57 @@ fn prefers_the_emulated_version() {
             "{git_version} {emulated_minor:?}"
         );
     }
+}
+
+#[tokio::test]
+async fn sends_a_token_file_without_its_newline() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, "secret\n").unwrap();
+    let user = serde_json::json!({"tokenFile": file.path()}).to_string();
+
+    let head = received_head(&user, Request::get("/")).await;
+
+    assert!(head.contains("authorization: Bearer secret\r\n"), "{head}");
+}
+
+fn unconnected_config() -> Config {
+    anonymous_config("https://127.0.0.1", Some(&acceptor_and_ca().1)).unwrap()
+}
+
+#[tokio::test]
+async fn token_that_no_header_can_carry_is_an_error() {
+    for token in ["secret-ä", "secret\n"] {
+        let mut config = unconnected_config();
+        config.auth_info.token = Some(token.into());
+
+        let error = ApiServer::new(&config).map(drop).unwrap_err().to_string();
+
+        assert!(
+            error.contains("`token`") && !error.contains("secret"),
+            "{error}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn client_uses_the_pods_namespace() {
+    let mut config = unconnected_config();
+    config.default_namespace = "gatepass".into();
+
+    let client = Endpoint::new(&config).unwrap().client();
+
+    assert_eq!(client.default_namespace(), "gatepass");
+}
+
+#[tokio::test]
+async fn ignores_the_namespace_of_a_kubeconfig() {
+    let text = "
+current-context: a
+contexts: [{name: a, context: {cluster: a, user: a, namespace: long-gone}}]
+clusters: [{name: a, cluster: {server: 'https://127.0.0.1'}}]
+users: [{name: a, user: {}}]";
+
+    let config = config_from_kubeconfig(Kubeconfig::from_yaml(text).unwrap()).await;
+
+    assert_eq!(config.unwrap().default_namespace, "default");
 }

@@ -163,8 +163,12 @@ impl Process {
             AUDIT_LOG.clone(),
             Arc::clone(clock),
         );
-        let gateway =
-            Gateway::with_api_server(app.clone(), ApiServer::fake(endless_response), 1000, None);
+        let gateway = Gateway::with_api_server(
+            app.clone(),
+            ApiServer::fake(|_| endless_response()),
+            1000,
+            None,
+        );
         let gateway = Arc::new(gateway);
         let mut process = Self {
             router: router(app.clone(), Some(Arc::clone(&gateway))),
