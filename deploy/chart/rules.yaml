@@ -88,7 +88,8 @@ podCertificates:
   verbs: [sign, attest]
 
 # For operators who revoke and restore access: `kubectl gatepass revoke`, `unrevoke`, `revocations`. Bind this role yourself.
-# With this role, an operator can lock out all users except `system:` users and break-glass certificates.
+# With this role, an operator can lock out all users except `system:` users. The role can
+# revoke single break-glass certificates, but not break-glass itself.
 revoker:
 - apiGroups: [gatepass.dev]
   resources: [revocations]

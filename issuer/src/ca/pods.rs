@@ -24,7 +24,7 @@ use tower::BoxError;
 use x509_parser::prelude::{FromDer as _, X509CertificationRequest};
 
 use crate::clock::Clock;
-use crate::kubernetes::store::{ResourceClient, WatchChange};
+use crate::kubernetes::store::{Object, ResourceClient, WatchChange};
 use crate::telemetry::audit::{AuditLog, Event, Record};
 
 const GROUP: &str = "certificates.k8s.io";
@@ -80,7 +80,7 @@ impl PodSigner {
             })
             .await?;
 
-        let issue = async |request: DynamicObject| {
+        let issue = async |request: Object| {
             if let Err(error) = self.issue(&request, &resource).await {
                 tracing::error!(%error, namespace = request.namespace(), name = request.name_any(), "failed to issue a pod certificate");
             }
@@ -144,7 +144,7 @@ impl PodSigner {
         Ok(())
     }
 
-    async fn issue(&self, request: &DynamicObject, resource: &ApiResource) -> Result<(), BoxError> {
+    async fn issue(&self, request: &Object, resource: &ApiResource) -> Result<(), BoxError> {
         let spec = &request.data["spec"];
         let name = request.name_any();
         let namespace = request.namespace().unwrap_or_default();
@@ -186,7 +186,7 @@ impl PodSigner {
                 "notAfter": (not_before + LIFETIME).to_rfc3339(),
             },
         }));
-        let api = Api::<DynamicObject>::namespaced_with(self.client.clone(), &namespace, resource);
+        let api = Api::<Object>::namespaced_with(self.client.clone(), &namespace, resource);
         match api
             .patch_status(&name, &PatchParams::default(), &status)
             .await
@@ -199,7 +199,7 @@ impl PodSigner {
     }
 }
 
-fn is_pending(request: &DynamicObject) -> bool {
+fn is_pending(request: &Object) -> bool {
     request.data["status"]["conditions"][0].is_null()
 }
 

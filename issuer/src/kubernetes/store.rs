@@ -14,6 +14,7 @@
 mod claim;
 #[cfg(test)]
 pub(crate) mod fake;
+mod object;
 mod probing;
 mod report;
 mod resource;
@@ -37,7 +38,8 @@ use gatepass_api::revocation::KIND;
 use gatepass_core::policy::revocation::{RevocationCache, RevocationView};
 use hyper_util::client::legacy::connect::capture_connection;
 use kube::Config;
-use kube::api::{DynamicObject, ListParams, ObjectList, Request, WatchParams};
+use kube::api::{ListParams, ObjectList, Request, WatchParams};
+pub(crate) use object::Object;
 use probing::Probes;
 use report::{Observations, STATUS_QUEUE_SIZE, StatusQueue};
 pub(crate) use resource::{ResourceClient, WatchChange};
@@ -290,13 +292,14 @@ impl Store {
         let mut view = RevocationView::default();
         let mut invalid_names = HashSet::new();
         let mut outdated = Vec::new();
-        let listing = self.resource.list(ListParams::default(), |object| {
-            let revocation = RevocationObject::new(object);
-            apply_to_view(&revocation, &mut view, &mut invalid_names);
-            if outdated.len() < STATUS_QUEUE_SIZE && self.may_need_status(&revocation) {
-                outdated.push(revocation);
-            }
-        });
+        let listing = self
+            .resource
+            .list(ListParams::default(), |revocation: RevocationObject| {
+                apply_to_view(&revocation, &mut view, &mut invalid_names);
+                if outdated.len() < STATUS_QUEUE_SIZE && self.may_need_status(&revocation) {
+                    outdated.push(revocation);
+                }
+            });
         let version = listing.await?;
 
         // Writes also take this lock, so a concurrent write cannot be lost when the cache's
@@ -381,7 +384,7 @@ impl Store {
             tokio::time::sleep(CONSISTENT_READ_TIMEOUT).await;
         };
 
-        let list: ObjectList<DynamicObject> = tokio::select! {
+        let list: ObjectList<Object> = tokio::select! {
             biased;
             response = self.resource.client.request(request) => response?,
             () = deadline => return Err(kube::Error::Service(TIMED_OUT.into())),
@@ -452,6 +455,10 @@ impl RetryState {
 fn remedy(error: &kube::Error) -> &'static str {
     let code = match error {
         kube::Error::Api(status) => status.code,
+        kube::Error::SerdeError(_) => {
+            return "the response is malformed: check any proxy between the issuer and the API \
+                    server";
+        }
         _ => 0,
     };
     match code {
@@ -469,7 +476,7 @@ fn remedy(error: &kube::Error) -> &'static str {
         }
         _ => {
             "check that the API server and etcd are running, and that the issuer can reach the API \
-             server"
+             server; if requests time out, also look for very large Revocation objects"
         }
     }
 }
@@ -481,6 +488,7 @@ fn user_message(error: &kube::Error) -> &'static str {
             "the API server does not accept the issuer's own account"
         }
         kube::Error::Api(_) => "the API server refuses to list revocations",
+        kube::Error::SerdeError(_) => "the API server's response is malformed",
         _ => "the API server is not responding",
     }
 }

@@ -1,11 +1,15 @@
 //! Lists and watches Kubernetes objects of any kind.
 
 use futures_util::{AsyncBufReadExt as _, AsyncReadExt as _, Stream, StreamExt as _};
+use gatepass_api::pruned::PrunedJson;
 use gatepass_api::revocation::{GROUP, VERSION};
 use kube::Client;
-use kube::api::{Api, ApiResource, DynamicObject, ListParams, WatchEvent, WatchParams};
+use kube::api::{Api, ApiResource, DeleteParams, ListParams, WatchParams};
 use kube::core::{GroupVersionKind, ObjectList, Request};
-use serde_json::value::RawValue;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+
+use super::object::Object;
 
 /// The default number of objects in a list response. It is small, because the allocator keeps as
 /// much memory for each thread as the largest response needed.
@@ -18,12 +22,12 @@ const LONG_LIST: i64 = 2000;
 /// A client for one kind of object, across the whole cluster.
 pub(crate) struct ResourceClient {
     pub(crate) client: Client,
-    pub(crate) api: Api<DynamicObject>,
+    pub(crate) api: Api<Object>,
 }
 
 pub(crate) enum WatchChange {
-    Applied(DynamicObject),
-    Deleted(DynamicObject),
+    Applied(Object),
+    Deleted(Object),
     /// There are no further changes up to this resource version.
     Bookmark(String),
 }
@@ -38,24 +42,23 @@ impl ResourceClient {
     }
 
     /// Lists page by page and passes each object to `on_object`. Returns the list's resource
-    /// version.
-    pub(crate) async fn list(
+    /// version. A whole page of `T` is in memory at once, so a long list needs a compact type.
+    pub(crate) async fn list<T: Clone + DeserializeOwned>(
         &self,
         parameters: ListParams,
-        mut on_object: impl FnMut(DynamicObject),
+        mut on_object: impl FnMut(T),
     ) -> Result<String, kube::Error> {
         let mut page_params = parameters.limit(SMALL_PAGE);
         let mut buffer = Vec::new();
         loop {
             let request = Request::new(self.api.resource_url()).list(&page_params);
             let request = request.map_err(kube::Error::BuildRequest)?;
-            // Keep one copy of the body. kube's own list makes three, and parsing all objects at
-            // once takes ten times the memory.
+            // Keep one copy of the body. kube's own list makes three.
             let mut body = Box::pin(self.client.request_stream(request).await?);
             buffer.clear();
             let read_result = body.read_to_end(&mut buffer).await;
             read_result.map_err(kube::Error::ReadEvents)?;
-            let list: ObjectList<&RawValue> =
+            let list: ObjectList<T> =
                 serde_json::from_slice(&buffer).map_err(kube::Error::SerdeError)?;
             let is_long = list.metadata.remaining_item_count > Some(LONG_LIST);
             if is_long
@@ -68,7 +71,7 @@ impl ResourceClient {
                 continue;
             }
             for object in list.items {
-                on_object(serde_json::from_str(object.get()).map_err(kube::Error::SerdeError)?);
+                on_object(object);
             }
             match list.metadata.continue_.filter(|token| !token.is_empty()) {
                 Some(token) => page_params = page_params.continue_token(&token),
@@ -91,16 +94,52 @@ impl ResourceClient {
             .request_stream(request.map_err(kube::Error::BuildRequest)?);
         Ok(Box::pin(body.await?).lines().map(|line| {
             let line = line.map_err(kube::Error::ReadEvents)?;
-            match serde_json::from_str(&line).map_err(kube::Error::SerdeError)? {
-                WatchEvent::Added(object) | WatchEvent::Modified(object) => {
-                    Ok(WatchChange::Applied(object))
-                }
-                WatchEvent::Deleted(object) => Ok(WatchChange::Deleted(object)),
-                WatchEvent::Bookmark(bookmark) => {
-                    Ok(WatchChange::Bookmark(bookmark.metadata.resource_version))
-                }
-                WatchEvent::Error(status) => Err(kube::Error::Api(status)),
-            }
+            let event: WatchEvent = serde_json::from_str(&line).map_err(kube::Error::SerdeError)?;
+            event.into_change()
         }))
+    }
+
+    /// Unlike [`Api::delete`], this does not parse the response, which can be the whole object.
+    pub(super) async fn delete(&self, name: &str, parameters: &DeleteParams) -> kube::Result<()> {
+        let request = Request::new(self.api.resource_url()).delete(name, parameters);
+        let request = request.map_err(kube::Error::BuildRequest)?;
+        self.client.request_text(request).await.map(drop)
+    }
+}
+
+/// kube's own type parses the whole object first, if a proxy has put `object` before `type`.
+#[derive(Deserialize)]
+struct WatchEvent {
+    #[serde(rename = "type")]
+    kind: EventKind,
+    object: PrunedJson,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "UPPERCASE")]
+enum EventKind {
+    Added,
+    Modified,
+    Deleted,
+    Bookmark,
+    Error,
+}
+
+impl WatchEvent {
+    fn into_change(self) -> kube::Result<WatchChange> {
+        let Self { kind, object } = self;
+        let change = match kind {
+            EventKind::Added | EventKind::Modified => object.try_into().map(WatchChange::Applied),
+            EventKind::Deleted => object.try_into().map(WatchChange::Deleted),
+            EventKind::Bookmark => {
+                let version = &object.0["metadata"]["resourceVersion"];
+                String::deserialize(version).map(WatchChange::Bookmark)
+            }
+            EventKind::Error => {
+                let status = serde_json::from_value(object.0);
+                return Err(status.map_or_else(kube::Error::SerdeError, kube::Error::Api));
+            }
+        };
+        change.map_err(kube::Error::SerdeError)
     }
 }

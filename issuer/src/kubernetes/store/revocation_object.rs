@@ -6,15 +6,18 @@ use gatepass_api::revocation::{RevocationSpec, Target};
 use gatepass_core::encoding::escape::sanitize;
 use gatepass_core::policy::revocation::{SpecError, ValidRevocation};
 use gatepass_core::timestamp::Timestamp;
-use kube::api::{DynamicObject, Preconditions};
+use kube::api::Preconditions;
+use serde::{Deserialize, Deserializer};
 use serde_json::Value;
+
+use super::object::Object;
 
 /// The maximum number of bytes shown of a parser error, which may quote the object.
 const MAX_ERROR_LEN: usize = 300;
 
 /// A parsed `Revocation`. An invalid `spec` is stored as an error, so that one bad object does not
 /// stop the issuer from reading the others.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct RevocationObject {
     pub(super) name: String,
     uid: String,
@@ -27,8 +30,14 @@ pub(super) struct RevocationObject {
     pub(super) status: Status,
 }
 
+impl<'de> Deserialize<'de> for RevocationObject {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Object::deserialize(deserializer).map(Self::new)
+    }
+}
+
 impl RevocationObject {
-    pub(super) fn new(mut object: DynamicObject) -> Self {
+    pub(super) fn new(mut object: Object) -> Self {
         let metadata = object.metadata;
         let mut take = |key| {
             object

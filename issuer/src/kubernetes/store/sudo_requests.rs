@@ -11,12 +11,11 @@ use gatepass_core::refusal::Refusal;
 use gatepass_core::timestamp::Timestamp;
 use gatepass_core::token::marker::MarkerKeys;
 use kube::Client;
-use kube::api::{
-    DeleteParams, DynamicObject, ListParams, PostParams, ResourceExt as _, TypeMeta, WatchParams,
-};
+use kube::api::{DeleteParams, ListParams, ObjectMeta, PostParams, ResourceExt as _, WatchParams};
 use kube::core::response::reason::CONFLICT;
 
 use super::error_message;
+use super::object::Object;
 use super::resource::{ResourceClient, WatchChange};
 use crate::kubernetes::lookup::get_if_exists;
 
@@ -32,7 +31,7 @@ pub(crate) struct SudoRequests(ResourceClient);
 /// A request, and the object that it was read from.
 pub(crate) struct StoredRequest {
     pub(crate) request: RoleRequest,
-    object: DynamicObject,
+    object: Object,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -73,7 +72,7 @@ impl SudoRequests {
             ..ListParams::default()
         };
         let mut requests = Vec::new();
-        let listing = self.0.list(parameters, |object| {
+        let listing = self.0.list(parameters, |object: Object| {
             let mut keys = std::iter::once(&cluster.hmac_keys).chain(&cluster.retired_keys);
             requests.extend(keys.find_map(|keys| verify_request(&object, cluster, keys)))
         });
@@ -86,15 +85,7 @@ impl SudoRequests {
         request: &RoleRequest,
         cluster: &Cluster,
     ) -> Result<(), Refusal> {
-        let types = TypeMeta {
-            api_version: gatepass_api::revocation::API_VERSION.into(),
-            kind: KIND.into(),
-        };
-        let mut object = DynamicObject {
-            types: Some(types),
-            metadata: Default::default(),
-            data: request.to_object(&cluster.hmac_keys),
-        };
+        let mut object = to_object(request, ObjectMeta::default(), cluster);
         object.metadata.name = Some(request.id());
         object.labels_mut().insert(
             REQUESTER_LABEL.into(),
@@ -110,7 +101,7 @@ impl SudoRequests {
         new: &RoleRequest,
         cluster: &Cluster,
     ) -> Result<WriteOutcome, Refusal> {
-        let object = old.object.data(new.to_object(&cluster.hmac_keys));
+        let object = to_object(new, old.object.metadata, cluster);
         match self
             .0
             .api
@@ -144,7 +135,7 @@ impl SudoRequests {
     /// Deletes old requests. `now` is the API server's time.
     pub(super) async fn sweep(&self, now: Timestamp) -> Result<(), kube::Error> {
         let mut expired_names = Vec::new();
-        let listing = self.0.list(ListParams::default(), |object| {
+        let listing = self.0.list(ListParams::default(), |object: Object| {
             if object
                 .creation_timestamp()
                 .is_some_and(|created| created.0.as_second() < (now - REQUEST_RETENTION).to_unix())
@@ -154,8 +145,8 @@ impl SudoRequests {
         });
         listing.await.map(drop).or_else(ignore_missing)?;
         for name in expired_names {
-            let deleted = self.0.api.delete(&name, &DeleteParams::default()).await;
-            deleted.map(drop).or_else(ignore_missing)?;
+            let deleted = self.0.delete(&name, &DeleteParams::default()).await;
+            deleted.or_else(ignore_missing)?;
         }
         Ok(())
     }
@@ -163,18 +154,21 @@ impl SudoRequests {
 
 /// Returns when the watch ends or delivers a newer generation of the object.
 async fn wait_for_newer_generation(
-    old: &DynamicObject,
+    old: &Object,
     changes: impl Stream<Item = Result<WatchChange, kube::Error>>,
 ) -> Result<(), kube::Error> {
     let is_newer = |change| matches!(change, WatchChange::Applied(new) if new.metadata.generation > old.metadata.generation);
     changes.map_ok(is_newer).try_any(ready).await.map(drop)
 }
 
-fn verify_request(
-    object: &DynamicObject,
-    cluster: &Cluster,
-    keys: &MarkerKeys,
-) -> Option<RoleRequest> {
+fn to_object(request: &RoleRequest, metadata: ObjectMeta, cluster: &Cluster) -> Object {
+    let mut data = request.to_object(&cluster.hmac_keys);
+    data["apiVersion"] = gatepass_api::revocation::API_VERSION.into();
+    data["kind"] = KIND.into();
+    Object { metadata, data }
+}
+
+fn verify_request(object: &Object, cluster: &Cluster, keys: &MarkerKeys) -> Option<RoleRequest> {
     RoleRequest::from_object(&object.name_any(), &object.data, &cluster.id, keys)
 }
 

@@ -75,8 +75,8 @@ impl Store {
                 continue;
             }
             let parameters = DeleteParams::default().preconditions(revocation.preconditions());
-            match self.resource.api.delete(&name, &parameters).await {
-                Ok(_) => tracing::info!(name, "deleted an expired revocation"),
+            match self.resource.delete(&name, &parameters).await {
+                Ok(()) => tracing::info!(name, "deleted an expired revocation"),
                 Err(kube::Error::Api(status))
                     if matches!(&*status.reason, CONFLICT | NOT_FOUND) => {}
                 Err(error) => return Err(error.into()),

@@ -1,4 +1,5 @@
 mod connections;
+mod odd_objects;
 
 use std::sync::atomic::{AtomicI64, Ordering};
 

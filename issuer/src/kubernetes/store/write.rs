@@ -5,10 +5,11 @@ use gatepass_core::flows::logout::Logout;
 use gatepass_core::policy::revocation::ValidRevocation;
 use gatepass_core::refusal::Refusal;
 use gatepass_core::timestamp::Timestamp;
-use kube::api::{DynamicObject, PostParams};
+use kube::api::PostParams;
 use kube::core::response::reason::{ALREADY_EXISTS, CONFLICT, NOT_FOUND};
 use serde_json::json;
 
+use super::object::Object;
 use super::revocation_object::RevocationObject;
 use super::{MAX_WRITE_ATTEMPTS, Store, error_message};
 use crate::kubernetes::lookup::get_if_exists;
@@ -115,7 +116,7 @@ impl Store {
     }
 
     /// Applies the revocation on this replica immediately, without waiting for the watch.
-    fn apply_locally(&self, object: DynamicObject) -> Result<(), WriteError> {
+    fn apply_locally(&self, object: Object) -> Result<(), WriteError> {
         let revocation = RevocationObject::new(object);
         let validated = revocation.validate().map_err(WriteError::Invalid)?;
         let mut pending = lock(&self.pending_writes);
