@@ -1,6 +1,7 @@
 //! Checks the device flow by requesting a code, which expires unused.
 
 use std::error::Error;
+use std::time::Duration;
 
 use gatepass_http::oauth;
 use gatepass_http::oauth::device_code::{check_verification_urls, normalize};
@@ -9,16 +10,24 @@ use oauth2::{
     AsyncHttpClient as _, DeviceAuthorizationUrl, PkceCodeChallenge, RequestTokenError, Scope,
     StandardDeviceAuthorizationResponse as DeviceCode,
 };
+use tokio::time::timeout;
 
 use super::{CheckResult, LoginProbe, Passed, Warning};
 use crate::https::root_cause;
 use crate::oidc::code_flow::TokenTransport;
 
+/// For both attempts together. The endpoint may be on a host that only users can reach.
+const TIMEOUT: Duration = Duration::from_secs(15);
+
 /// Checks one client at the provider whose OIDC issuer URL is `issuer`.
 pub(super) async fn check(login: &LoginProbe<'_>, issuer: &str) -> CheckResult {
     let name = format!("device flow with client ID {}", login.client.id);
 
-    match probe(login, issuer).await {
+    let timed_out = |_| Err("the request for a code timed out".into());
+    match timeout(TIMEOUT, probe(login, issuer))
+        .await
+        .unwrap_or_else(timed_out)
+    {
         Ok(()) => Passed(format!(
             "{name}: the provider issues codes. Its ID tokens must also have the nonce, which Dex \
              and authentik omit, so try `kubectl gatepass login --flow device`"

@@ -305,6 +305,29 @@ async fn warns_of_device_page_that_plugin_refuses() {
 }
 
 #[tokio::test]
+async fn silent_device_endpoint_has_one_timeout_for_both_attempts() {
+    let provider = FakeProvider::start().await;
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let endpoint = format!("https://{}", listener.local_addr().unwrap());
+    let metadata = json!({"device_authorization_endpoint": endpoint});
+    let stall = async {
+        let connection = listener.accept().await;
+        tokio::time::pause();
+        connection
+    };
+
+    let (report, _connection) = tokio::join!(
+        run_check_with(&provider, metadata, enable_device_flow),
+        stall
+    );
+
+    assert!(
+        report.contains("the request for a code timed out"),
+        "{report}"
+    );
+}
+
+#[tokio::test]
 async fn warns_if_provider_issues_no_device_code() {
     let provider = FakeProvider::start().await;
     for (status, body, reason) in [
