@@ -10,5 +10,9 @@ spec:
   {{- $name := (include "gatepass.routes" $ | fromYaml).backendName }}
   {{- $isAddress := regexMatch "^[0-9.]+$|:" $name }}
   {{ ternary "ipAddresses" "dnsNames" $isAddress }}: [{{ $name | quote }}]
+  {{- /* HAProxy looks for an IP address only among the DNS names. */}}
+  {{- if and $isAddress (include "gatepass.config" $ | fromYaml).listen.terminatingProxy }}
+  dnsNames: [{{ $name | quote }}]
+  {{- end }}
   issuerRef: {{- toYaml . | nindent 4 }}
 {{- end }}

@@ -467,6 +467,18 @@ fn certificate_lists_an_ip_address_as_such() {
 
 #[test]
 #[ignore = "chart: needs Helm"]
+fn certificate_for_a_terminating_proxy_also_lists_an_ip_address_as_a_name() {
+    let values = json!({"url": "https://192.0.2.1", "tls": {"issuerRef": {"name": "ca"}}});
+
+    let rendered = Rendered::new(&with_terminating_proxy(values));
+
+    let spec = &rendered.get("Certificate")["spec"];
+    assert_eq!(spec["ipAddresses"], json!(["192.0.2.1"]));
+    assert_eq!(spec["dnsNames"], json!(["192.0.2.1"]));
+}
+
+#[test]
+#[ignore = "chart: needs Helm"]
 fn public_and_backend_cas_are_separate() {
     let (public, backend) = (TestCa::new("public").pem(), TestCa::new("backend").pem());
     let mut values = with_terminating_proxy(json!({
