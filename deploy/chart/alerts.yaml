@@ -147,7 +147,7 @@ groups:
     for: 2m
     labels: {severity: critical}
     annotations:
-      summary: The API server does not let the gateway impersonate users, so it denies their requests
+      summary: The gateway cannot impersonate users at the API server, so their requests fail
       description: Run `gatepass-issuer check --online`, with a kubeconfig that does not depend on Gatepass.
   - alert: GatepassNotIssuing
     expr: >-

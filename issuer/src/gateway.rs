@@ -37,6 +37,7 @@ mod watch_closer;
 use std::error::Error;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use axum::body::Body;
@@ -82,6 +83,9 @@ const IDLE_SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 pub struct Gateway {
     app: App,
     pub(crate) api_server: ApiServer,
+    /// Whether the API server's URL has a path. Its host may then serve other applications too.
+    has_base_path: bool,
+    is_impersonation_lost: AtomicBool,
     registry: Registry,
     /// Permits for authenticated connections. These have a separate limit, so that they cannot use
     /// up the connections that logins need.
@@ -103,12 +107,10 @@ impl Gateway {
         max_stream_age: Option<Duration>,
     ) -> Result<Self, kube::Error> {
         let api_server = ApiServer::new(config)?;
-        Ok(Self::with_api_server(
-            app,
-            api_server,
-            max_connections,
-            max_stream_age,
-        ))
+        Ok(Self {
+            has_base_path: !config.cluster_url.path().trim_matches('/').is_empty(),
+            ..Self::with_api_server(app, api_server, max_connections, max_stream_age)
+        })
     }
 
     pub(crate) fn with_api_server(
@@ -123,11 +125,19 @@ impl Gateway {
             refusals: RefusalLog::new(app.clone()),
             app,
             api_server,
+            has_base_path: false,
+            is_impersonation_lost: AtomicBool::new(false),
             registry: Registry::new(max_stream_age),
             connection_slots: Arc::new(Semaphore::new(max_connections)),
             dedicated_slots: Arc::new(Semaphore::new(MAX_DEDICATED_CONNECTIONS)),
             recording_budget: recording::Budget::default(),
         }
+    }
+
+    /// While the impersonation headers do not reach the API server, the gateway forwards no new
+    /// request, because it would run with the permissions of the issuer or of a proxy.
+    pub(crate) fn set_impersonation_lost(&self, is_lost: bool) {
+        self.is_impersonation_lost.store(is_lost, Ordering::Relaxed);
     }
 
     /// Whether a request should be proxied to the API server. The issuer itself serves `/v1/…` and

@@ -3,6 +3,7 @@
 
 mod direct;
 mod extra;
+mod gateway;
 pub(crate) mod keys;
 mod kits;
 mod provider;
@@ -26,13 +27,12 @@ use k8s_openapi::api::authorization::v1::{ResourceAttributes, SelfSubjectAccessR
 use kube::api::{Api, PostParams};
 use tokio_rustls::rustls;
 
-use super::impersonation_probe;
 use crate::ca::signer::Signer;
 use crate::clock::Clock;
 use crate::config::sections::recording::Recording;
 use crate::config::{Configuration, RuntimeConfig};
-use crate::https::{self, error_chain, root_cause};
-use crate::kubernetes::api_server::{self, ApiServer};
+use crate::https::{self, root_cause};
+use crate::kubernetes::api_server::ApiServer;
 use crate::kubernetes::store::{self, ConnectError, Store};
 
 const LABEL_WIDTH: usize = 9;
@@ -118,7 +118,7 @@ pub async fn online(
         }),
         async {
             match configuration.gateway {
-                Some(_) => vec![check_gateway(configuration).await],
+                Some(_) => gateway::check(configuration).await,
                 None => direct::check(configuration, cluster).await,
             }
         },
@@ -207,65 +207,6 @@ async fn fetch_cluster_info(cluster: &Cluster) -> Result<Option<ClusterInfo>, Bo
     let url = format!("{}{}", cluster.url, path::CLUSTER);
     let body = http.get(url).send().await?.bytes().await?;
     Ok(serde_json::from_slice(&body).ok())
-}
-
-/// Sends an impersonated request, and checks that the issuer's permissions suit the API server:
-/// constrained impersonation if the API server supports it, and unrestricted impersonation
-/// otherwise.
-async fn check_gateway(configuration: &Configuration) -> CheckResult {
-    let server = match connect(configuration).await {
-        Ok(server) => server,
-        Err(error) => return Failed(format!("gateway: {error}")),
-    };
-    let own_client = server.clone().into_client();
-
-    let constrained_permission = [
-        "impersonate:user-info",
-        "authentication.k8s.io",
-        "users",
-        impersonation_probe::NAME,
-    ];
-    let masters_permission = ["impersonate", "", "groups", "system:masters"];
-
-    match impersonation_probe::probe(&server, &[]).await {
-        Err(kube::Error::Api(status))
-            if status.code == 403
-                && impersonation_probe::is_limited_to_other_names(&server, &[]).await =>
-        {
-            Warning(format!(
-                "gateway: impersonation is not tested, because the issuer's role limits it to \
-                 certain names. To test it, add {} to the role's resourceNames",
-                impersonation_probe::NAME
-            ))
-        }
-        Err(kube::Error::Api(status))
-            if status.code == 403 && is_allowed(&own_client, constrained_permission).await =>
-        {
-            Failed(format!(
-                "gateway: the issuer's service account has only constrained impersonation \
-                 permissions, and they do not suffice ({}). If the API server is older than 1.36, \
-                 emulates an older version, or has the ConstrainedImpersonation feature gate off, \
-                 add `constrainedImpersonation: false` to your Helm values, or \
-                 `--constrained-impersonation=false` to `init`. In any case, follow \
-                 docs/upgrades.md#upgrade-the-issuer",
-                status.message
-            ))
-        }
-        Err(error) => Failed(format!(
-            "gateway: an impersonated request to the API server failed ({}). To grant the issuer's \
-             service account the required permissions, follow docs/upgrades.md#upgrade-the-issuer",
-            error_chain(&error)
-        )),
-        Ok(()) if matches!(api_server::minor_version(&own_client).await, Ok(36..)) && is_allowed(&own_client, masters_permission).await => Warning(
-            "gateway: the issuer's service account may impersonate system:masters. On Kubernetes \
-             1.36 and later, it needs this permission only if the feature gate \
-             ConstrainedImpersonation is off. The permission can be left over from a cluster \
-             upgrade or `helm rollback`. To remove it, follow docs/upgrades.md#upgrade-the-issuer, \
-             without setting constrainedImpersonation to false"
-                .into(),
-        ),
-        Ok(()) => Passed("gateway: the issuer's service account can impersonate users".into()),
-    }
 }
 
 /// Whether the client's own account has a permission. A failed SelfSubjectAccessReview is treated

@@ -1,11 +1,16 @@
 //! Tests whether the gateway may impersonate users. Their own requests cannot show that, because
 //! the API server also responds with 403 if a user lacks a permission.
+//!
+//! [`arrival`] tests whether the impersonation reaches the API server at all, and [`monitor`]
+//! repeats both tests while the gateway runs.
+
+pub(super) mod arrival;
+pub(super) mod monitor;
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
-use axum::http::Request;
+use axum::http::{HeaderValue, Request};
 use gatepass_core::cluster::Cluster;
 use gatepass_core::policy::authorize::{EXTRA_CREDENTIAL_ID, EXTRA_SESSION};
 use gatepass_http::CONNECT_TIMEOUT;
@@ -14,66 +19,67 @@ use k8s_openapi::api::authorization::v1::{
 };
 use kube::Client;
 use kube::api::{Api, PostParams};
+use kube::client::Body;
 use kube::config::AuthInfo;
 use kube::core::Status;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use crate::kubernetes::api_server::ApiServer;
 
 /// The name and every other attribute of the user that is impersonated.
 pub(super) const NAME: &str = "gatepass-check";
-const INTERVAL: Duration = Duration::from_secs(30);
 /// Timeout for a request, including a new connection.
 const TIMEOUT: Duration = CONNECT_TIMEOUT.saturating_add(Duration::from_secs(10));
 /// RBAC lets every user read this path by default. A request for a resource would put a denial in
 /// the API server's audit log, and admission webhooks can block a SelfSubjectReview.
 const PATH: &str = "/version";
+const FLOW_SCHEMA_HEADER: &str = "x-kubernetes-pf-flowschema-uid";
 const AUTHENTICATION_GROUP: &str = "authentication.k8s.io";
 /// The keys that every user's `extra` has.
 const COMMON_EXTRA_KEYS: [&str; 2] = [EXTRA_CREDENTIAL_ID, EXTRA_SESSION];
 
-/// Tells `observer` whether each probe was denied. Other failures say nothing about permissions.
-pub(super) async fn probe_forever(
-    api_server: ApiServer,
-    current_cluster: impl Fn() -> Arc<Cluster>,
-    observer: impl Fn(bool),
-) {
-    loop {
-        sleep(INTERVAL).await;
-        let cluster = current_cluster();
-        let extra_keys = mapped_extra_keys(&cluster);
+/// The result of a request as the test user. A success has the UID of the request's FlowSchema, if
+/// the response names one.
+pub(super) struct Probe(kube::Result<Option<HeaderValue>>);
 
-        match probe(&api_server, &extra_keys).await {
-            Ok(()) => observer(false),
-            Err(kube::Error::Api(status))
-                if status.code == 403
-                    && is_limited_to_other_names(&api_server, &extra_keys).await =>
-            {
-                observer(false)
-            }
-            Err(kube::Error::Api(status)) if matches!(status.code, 401 | 403) => {
-                tracing::error!(
-                    error = status.message,
-                    "the API server does not let the gateway impersonate users; run \
-                     `gatepass-issuer check --online`"
-                );
-                observer(true);
-            }
-            Err(_) => {}
+impl Probe {
+    pub(super) async fn send(api_server: &ApiServer, extra_keys: &[&str]) -> Self {
+        match client(api_server, NAME, extra_keys) {
+            Ok(client) => Self(request_flow_schema(client).await),
+            Err(error) => Self(Err(error)),
         }
+    }
+
+    /// Succeeds if the API server accepts the impersonation, whatever the user may do.
+    pub(super) fn result(&self) -> Result<(), &kube::Error> {
+        match &self.0 {
+            Err(kube::Error::Api(status)) if denies_impersonated_user(status) => Ok(()),
+            result => result.as_ref().map(drop),
+        }
+    }
+
+    pub(super) fn has_response(&self) -> bool {
+        matches!(self.0, Ok(_) | Err(kube::Error::Api(_)))
     }
 }
 
-/// Succeeds if the API server accepts the impersonation, whatever the user may do.
-pub(super) async fn probe(api_server: &ApiServer, extra_keys: &[&str]) -> kube::Result<()> {
-    let client = client(api_server, NAME, extra_keys)?;
-    let request = Request::get(PATH).body(Vec::new());
+async fn request_flow_schema(client: Client) -> kube::Result<Option<HeaderValue>> {
+    let request = Request::get(PATH).body(Body::empty());
     let request = request.map_err(kube::Error::HttpError)?;
+    let exchange = async {
+        let (head, body) = client.send(request).await?.into_parts();
+        Ok((head, body.collect_bytes().await?))
+    };
+    let (head, body) = with_timeout(TIMEOUT, exchange).await?;
 
-    match with_timeout(client.request_text(request)).await {
-        Err(kube::Error::Api(status)) if denies_impersonated_user(&status) => Ok(()),
-        result => result.map(drop),
+    if head.status.is_client_error() || head.status.is_server_error() {
+        let status: Status = serde_json::from_slice(&body)
+            .unwrap_or_else(|_| Status::failure(String::from_utf8_lossy(&body).trim(), ""));
+        return Err(kube::Error::Api(
+            status.with_code(head.status.as_u16()).boxed(),
+        ));
     }
+    Ok(head.headers.get(FLOW_SCHEMA_HEADER).cloned())
 }
 
 /// If the impersonation itself is denied, the message names the issuer's account instead.
@@ -84,7 +90,7 @@ fn denies_impersonated_user(status: &Status) -> bool {
 /// Whether the issuer's role lists the names that it may impersonate, and omits [`NAME`]. A denied
 /// probe then says nothing about real users.
 pub(super) async fn is_limited_to_other_names(api_server: &ApiServer, extra_keys: &[&str]) -> bool {
-    let review = rules(api_server.clone().into_client()).await;
+    let review = rules(api_server.without_impersonation().into_client()).await;
     review.is_ok_and(|review| lists_only_other_names(&review.resource_rules, extra_keys))
 }
 
@@ -132,10 +138,13 @@ fn allowed_names(
 ) -> AllowedNames {
     let covers =
         |list: &[String], value: &str| list.iter().any(|item| item == value || item == "*");
+    // RBAC reads `*/KEY` as that subresource of any resource.
+    let wildcard = resource.replacen("userextras/", "*/", 1);
     let applicable = rules.iter().filter(|rule| {
+        let resources = rule.resources.as_deref().unwrap_or_default();
         covers(&rule.verbs, verb)
             && covers(rule.api_groups.as_deref().unwrap_or_default(), api_group)
-            && covers(rule.resources.as_deref().unwrap_or_default(), resource)
+            && (covers(resources, resource) || covers(resources, &wildcard))
     });
 
     let mut allowed = AllowedNames::None;
@@ -154,12 +163,19 @@ pub(super) async fn rules(client: Client) -> kube::Result<SubjectRulesReviewStat
     let mut review = SelfSubjectRulesReview::default();
     review.spec.namespace = Some("default".into());
 
-    let review = with_timeout(Api::all(client).create(&PostParams::default(), &review)).await?;
+    let review = with_timeout(
+        TIMEOUT,
+        Api::all(client).create(&PostParams::default(), &review),
+    )
+    .await?;
     Ok(review.status.unwrap_or_default())
 }
 
-async fn with_timeout<T>(request: impl Future<Output = kube::Result<T>>) -> kube::Result<T> {
-    let response = timeout(TIMEOUT, request).await;
+async fn with_timeout<T>(
+    limit: Duration,
+    request: impl Future<Output = kube::Result<T>>,
+) -> kube::Result<T> {
+    let response = timeout(limit, request).await;
     response.map_err(|_| kube::Error::Service("the request timed out".into()))?
 }
 

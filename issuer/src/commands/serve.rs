@@ -19,7 +19,8 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::{CommandError, impersonation_probe, io_error, missing_cas};
+use super::impersonation_probe::monitor::Monitor;
+use super::{CommandError, io_error, missing_cas};
 use crate::app::App;
 use crate::ca::keys::secret::{self, KeySecret};
 use crate::ca::pods::PodSigner;
@@ -286,15 +287,16 @@ impl Replica {
 
 /// The probe uses the gateway's client, because a new one would run the kubeconfig's credential
 /// program again.
-fn spawn_impersonation_probe(app: &App, gateway: &Gateway, tasks: &mut JoinSet<()>) {
+fn spawn_impersonation_probe(app: &App, gateway: &Arc<Gateway>, tasks: &mut JoinSet<()>) {
     let active = Arc::clone(&app.config);
     let gauge = app.metrics.state.impersonation_denied.clone();
+    let gateway = Arc::clone(gateway);
 
-    tasks.spawn(impersonation_probe::probe_forever(
-        gateway.api_server.clone(),
+    tasks.spawn(Monitor::new(gateway.api_server.clone()).run(
         move || Arc::clone(&active.load().cluster),
-        move |is_denied| {
-            gauge.set(is_denied.into());
+        move |state| {
+            gateway.set_impersonation_lost(state.is_lost);
+            gauge.set((state.is_denied || state.is_lost).into());
         },
     ));
 }

@@ -26,9 +26,8 @@ pub(super) async fn honors_constrained_verbs(
     username: &str,
 ) -> Result<bool, Rejection> {
     let request = Request::get("/version").body(Body::empty());
-    let (_, version) = fetch_json(api_server, request.expect("the request is valid"))
-        .await
-        .and_then(fail_if_throttled)?;
+    let (version_status, version) =
+        fetch_json(api_server, request.expect("the request is valid")).await?;
     match effective_minor(&serde_json::from_value(version).unwrap_or_default()) {
         Some(..35) => return Ok(false),
         Some(36..) => return Ok(true),
@@ -40,9 +39,14 @@ pub(super) async fn honors_constrained_verbs(
     // issuer's own constrained verbs.
     let attributes = json!({"verb": "impersonate", "resource": "users", "name": username});
     let spec = json!({"resourceAttributes": attributes});
-    let (_, review) =
-        create_review(api_server, SELF_ACCESS_REVIEWS, &HeaderMap::new(), &spec).await?;
-    Ok(review["status"]["allowed"] == false && review["status"]["evaluationError"].is_null())
+    let issuer = api_server.without_impersonation();
+    let (_, review) = create_review(&issuer, SELF_ACCESS_REVIEWS, &HeaderMap::new(), &spec).await?;
+    if review["status"]["allowed"] == false && review["status"]["evaluationError"].is_null() {
+        return Ok(true);
+    }
+
+    fail_if_throttled(version_status)?;
+    Ok(false)
 }
 
 /// Creates an access review, using the impersonation headers in `identity`.
@@ -63,21 +67,20 @@ pub(super) async fn create_review(
         header::CONTENT_TYPE,
         HeaderValue::from_static("application/json"),
     );
-    send_review(api_server, path, headers, Body::from(review.to_string()))
-        .await
-        .and_then(fail_if_throttled)
+    let (status, review) =
+        send_review(api_server, path, headers, Body::from(review.to_string())).await?;
+    fail_if_throttled(status)?;
+    Ok((status, review))
 }
 
 /// A 429 for one of the gateway's own requests says nothing about the user's permissions.
-fn fail_if_throttled(
-    (status, body): (StatusCode, Value),
-) -> Result<(StatusCode, Value), Rejection> {
+fn fail_if_throttled(status: StatusCode) -> Result<(), Rejection> {
     if status == StatusCode::TOO_MANY_REQUESTS {
         return Err(Rejection::unavailable(
             "the API server is too busy to check permissions",
         ));
     }
-    Ok((status, body))
+    Ok(())
 }
 
 /// Forwards a client's access review, impersonating the client's user. kubectl sends protobuf,

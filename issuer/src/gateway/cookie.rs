@@ -28,6 +28,25 @@ pub(crate) fn get<'a>(request: &'a HeaderMap, name: &str) -> Option<&'a str> {
     })
 }
 
+/// All cookies but the issuer's, byte for byte. Browsers ignore ports, so they also send the cookies
+/// of an issuer at `localhost` to `kubectl proxy`.
+pub(super) fn of_other_applications(request: &HeaderMap) -> Option<HeaderValue> {
+    // HTTP/2 may split the header, but HTTP/1.1 does not allow that.
+    let headers: Vec<_> = request
+        .get_all(COOKIE)
+        .iter()
+        .map(HeaderValue::as_bytes)
+        .collect();
+    let joined = headers.join(&b"; "[..]);
+
+    let others: Vec<_> = joined
+        .split(|byte| *byte == b';')
+        .filter(|pair| !pair.trim_ascii().starts_with(PREFIX.as_bytes()))
+        .collect();
+    let header = HeaderValue::from_bytes(others.join(&b';').trim_ascii()).ok()?;
+    (!header.is_empty()).then_some(header)
+}
+
 /// Sets a cookie that expires after `max_age`, or when the browser is closed if `max_age` is
 /// `None`.
 pub(crate) fn set(response: &mut HeaderMap, name: &str, value: &str, max_age: Option<Duration>) {

@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use axum::http::HeaderMap;
 use axum::http::header::{
-    CONNECTION, COOKIE, DATE, HeaderName, HeaderValue, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL,
-    TE, TRAILER, TRANSFER_ENCODING, UPGRADE, WARNING,
+    CONNECTION, DATE, HeaderName, HeaderValue, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL, TE,
+    TRAILER, TRANSFER_ENCODING, UPGRADE, WARNING,
 };
 use data_encoding::BASE64;
 use gatepass_api::gateway::SUDO_COMMAND;
@@ -104,18 +104,6 @@ pub(crate) fn websocket_accept(request: &HeaderMap) -> Option<HeaderValue> {
             .try_into()
             .expect("base64 is ASCII"),
     )
-}
-
-/// Joins all cookies into one header. HTTP/2 may split them, but HTTP/1.1 does not allow that.
-pub(super) fn join_cookies(headers: &HeaderMap) -> Option<HeaderValue> {
-    let cookies: Vec<_> = headers
-        .get_all(COOKIE)
-        .iter()
-        .map(HeaderValue::as_bytes)
-        .collect();
-    HeaderValue::from_bytes(&cookies.join(&b"; "[..]))
-        .ok()
-        .filter(|header| !header.is_empty())
 }
 
 fn filter_request(headers: &mut HeaderMap) {

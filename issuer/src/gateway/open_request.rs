@@ -134,6 +134,11 @@ impl OpenRequest {
         }
     }
 
+    /// Records the status of a response that the gateway has built from access reviews.
+    pub(super) fn record_status(&mut self, status: StatusCode) {
+        self.status = Some(status);
+    }
+
     /// Records the status, audit ID and latency of the API server's response, and the opening of a
     /// stream.
     pub(super) fn record_response<B>(&mut self, response: &Response<B>) {

@@ -3,6 +3,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use axum::body::Body;
 use axum::extract::Request;
@@ -21,7 +22,7 @@ use tokio_util::io::InspectReader;
 use super::impersonation::Impersonation;
 use super::open_request::OpenRequest;
 use super::{
-    CredentialSource, Gateway, Rejection, delegation, headers, recording, shell_closer,
+    CredentialSource, Gateway, Rejection, cookie, delegation, headers, recording, shell_closer,
     stream_response, upstream_failure, watch_closer, with_review_timeout,
 };
 use crate::kubernetes::api_server::{AllowMultiplexing, batched};
@@ -42,11 +43,15 @@ impl Pipeline<'_> {
     pub(super) async fn serve(
         &self,
         request: Request,
-        open_request: OpenRequest,
+        mut open_request: OpenRequest,
     ) -> Result<Response, Rejection> {
         let gateway = self.gateway;
         let credential = self.credential;
         let api_server = &gateway.api_server;
+
+        if gateway.is_impersonation_lost.load(Ordering::Relaxed) {
+            return Err(Rejection::impersonation_lost());
+        }
 
         if let Some(delegation) = credential.delegation() {
             if let Err(rejection) = delegation::authorize(delegation, &request) {
@@ -60,6 +65,11 @@ impl Pipeline<'_> {
             }
         }
 
+        if gateway.has_base_path && may_leave_base_path(self.info.path) {
+            return Err(Rejection::bad_request(
+                "the path must start with `/` and have no `..` segment",
+            ));
+        }
         headers::check_upgrade(request.headers())?;
 
         let impersonation =
@@ -77,8 +87,11 @@ impl Pipeline<'_> {
             .map_err(|rejection| open_request.refuse(request.headers(), rejection))?;
 
         if impersonation.is_service_account_review(&self.info)? {
+            open_request.mark_forwarded(Some(impersonation.user.clone()));
             let review = impersonation.review_service_account(api_server, credential, request);
-            return self.answer(review).await;
+            let response = self.answer(review).await?;
+            open_request.record_status(response.status());
+            return Ok(response);
         }
 
         self.forward(request, open_request, identity, Some(impersonation.user))
@@ -174,7 +187,7 @@ impl Pipeline<'_> {
         let keeps_cookies =
             self.source != CredentialSource::Cookie && self.info.is_pod_or_service_proxy();
         let cookies = if keeps_cookies {
-            headers::join_cookies(headers)
+            cookie::of_other_applications(headers)
         } else {
             None
         };
@@ -256,4 +269,11 @@ impl Pipeline<'_> {
 
         response.map(|_| Body::empty())
     }
+}
+
+/// Whether a proxy could resolve a decoded path to one outside the API server's URL, and so send the
+/// issuer's token to another application. Some servers take `\` for `/`, or ignore what follows `;`.
+fn may_leave_base_path(path: &str) -> bool {
+    let is_parent = |segment: &str| segment == ".." || segment.starts_with("..;");
+    !path.starts_with('/') || path.split(['/', '\\']).any(is_parent)
 }

@@ -135,6 +135,13 @@ impl Rejection {
         Self::unavailable("the API server rejected the issuer's own credentials")
     }
 
+    pub(super) fn impersonation_lost() -> Self {
+        Self::unavailable(
+            "the gateway is closed, because a proxy in front of the API server drops or replaces \
+             the Impersonate-* headers",
+        )
+    }
+
     pub(super) fn unavailable(detail: &str) -> Self {
         let detail = format!("{detail}; contact your platform team");
         Self::new(

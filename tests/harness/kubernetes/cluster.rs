@@ -1,5 +1,6 @@
 //! A real control plane: etcd and kube-apiserver, without nodes.
 
+mod access_proxy;
 mod bulk;
 mod client_ca;
 pub mod twin;

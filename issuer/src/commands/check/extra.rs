@@ -5,7 +5,7 @@ use futures_util::future::join_all;
 use gatepass_core::cluster::Cluster;
 
 use super::{CheckResult, connect};
-use crate::commands::impersonation_probe::{mapped_extra_keys, probe};
+use crate::commands::impersonation_probe::{Probe, mapped_extra_keys};
 use crate::config::Configuration;
 
 /// Returns one result per key. Returns no results if impersonation fails even without these
@@ -19,11 +19,11 @@ pub(super) async fn check(configuration: &Configuration, cluster: &Cluster) -> V
     let Ok(api_server) = connect(configuration).await else {
         return Vec::new();
     };
-    if probe(&api_server, &[]).await.is_err() {
+    if Probe::send(&api_server, &[]).await.result().is_err() {
         return Vec::new();
     }
 
-    let check_key = async |key| match probe(&api_server, &[key]).await {
+    let check_key = async |key| match Probe::send(&api_server, &[key]).await.result() {
         Ok(()) => CheckResult::Passed(format!("extra {key}: the API server accepts it")),
         Err(error) => CheckResult::Failed(format!(
             "extra {key}: the API server refuses requests with this key ({error}). The key must \

@@ -9,10 +9,9 @@ use k8s_openapi::api::rbac::v1::PolicyRule;
 use kube::api::{Api, PostParams};
 use serde::Deserialize;
 
-use super::{CheckResult, is_allowed, kubeconfig_path};
+use super::{CheckResult, connect, is_allowed};
 use crate::commands::impersonation_probe::NAME;
 use crate::config::Configuration;
-use crate::kubernetes::{api_server, store};
 
 const RULES: &str = include_str!("../../../../deploy/chart/rules.yaml");
 
@@ -24,11 +23,8 @@ struct RuleSets {
 /// Returns a warning if a verb is missing. The gateway check reports all other failures.
 pub(super) async fn check(configuration: &Configuration) -> Option<CheckResult> {
     configuration.gateway.as_ref()?;
-    let mut config = store::client_config(kubeconfig_path(configuration))
-        .await
-        .ok()?;
-    config.read_timeout = config.connect_timeout;
-    let client = api_server::client(&config).ok()?;
+    let api_server = connect(configuration).await.ok()?;
+    let client = api_server.without_impersonation().into_client();
 
     let constrained = [
         "impersonate:user-info",

@@ -100,3 +100,21 @@ fn wildcards_apply_only_in_their_api_group() {
         );
     }
 }
+
+#[test]
+fn subresource_wildcard_allows_only_its_extra_key() {
+    for (resource, is_excused) in [
+        ("*/gatepass.dev/session", true),
+        ("*/session", false),
+        ("userextras/*", false),
+    ] {
+        let mut rules = role_with(&[rule("groups", &["dev"])]);
+        rules[3] = rule(resource, &[]);
+
+        assert_eq!(
+            lists_only_other_names(&rules, &[]),
+            is_excused,
+            "{resource}"
+        );
+    }
+}

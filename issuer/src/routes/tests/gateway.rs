@@ -45,6 +45,7 @@ const MAX_CONNECTIONS: usize = 8;
 struct GatewayFixture {
     issuer: TestIssuer,
     gateway: Arc<Gateway>,
+    client_config: kube::Config,
     gateway_token: String,
     /// The ID of the key that `gateway_token` is bound to.
     key_id: String,
@@ -129,10 +130,19 @@ impl GatewayFixture {
         let gateway_token = outcome.assert_issued()["pass"].as_str().unwrap().to_owned();
         Self {
             gateway: Arc::new(gateway),
+            client_config: config,
             issuer,
             gateway_token,
             key_id: csr_key_id(),
         }
+    }
+
+    /// Replaces the gateway with one that has other settings for the API server.
+    fn change_client_config(&mut self, change: impl FnOnce(&mut kube::Config)) {
+        change(&mut self.client_config);
+        let app = self.issuer.app.clone();
+        let gateway = Gateway::new(app, &self.client_config, MAX_CONNECTIONS, None);
+        self.gateway = Arc::new(gateway.unwrap());
     }
 
     /// Sends a GET request with the gateway token and `headers`. `client_key_id` is the ID of the
@@ -237,7 +247,10 @@ fn authorizing_api_server(
 /// Returns a fixture in which Alice has the `debug` role for an hour, and the IDs of her regular
 /// and elevated sessions.
 async fn sudo_fixture() -> (GatewayFixture, [String; 2]) {
-    let mut fixture = GatewayFixture::new().await;
+    with_sudo(GatewayFixture::new().await).await
+}
+
+async fn with_sudo(mut fixture: GatewayFixture) -> (GatewayFixture, [String; 2]) {
     let mut requester = sudo::test_user(&fixture.issuer, "alice", &["dev"]);
     let id = requester.request_role("debug").await;
     fixture.gateway_token = requester.request_token(&id).await.assert_issued()["pass"]

@@ -85,7 +85,7 @@ impl StateGauges {
             self.failing_providers.clone(),
         );
 
-        let help = "1 if the API server denied the gateway's last test of impersonation";
+        let help = "1 if the API server denies the gateway's impersonation, or a proxy removes it";
         registry.register(
             "impersonation_denied",
             help,

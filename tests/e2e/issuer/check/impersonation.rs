@@ -34,8 +34,33 @@ fn causes_no_denied_request() {
         (!events.is_empty()).then_some(events)
     });
     for event in probes {
-        assert_eq!(event["responseStatus"]["code"], 200, "{event}");
+        let expected = if event["verb"] == "create" { 201 } else { 200 };
+        assert_eq!(event["responseStatus"]["code"], expected, "{event}");
     }
+}
+
+#[test]
+fn gateway_closes_behind_a_proxy_that_drops_impersonation() {
+    let world = World::behind_gateway(&DIRS, "access-proxy");
+    let alice = world.machine_via_gateway("alice");
+    alice.whoami();
+
+    let kubeconfig = world.cluster.issuer_kubeconfig_via_access_proxy();
+    let issuer = world
+        .issuer
+        .restart_with(|config| config["revocation"]["kubeconfig"] = json!(kubeconfig));
+    until("the gateway has closed", || {
+        issuer
+            .metrics()
+            .contains("\ngatepass_impersonation_denied 1")
+    });
+
+    alice
+        .kubectl(&["get", "--raw=/apis/gatepass.dev/v1alpha1/revocations"])
+        .expect_refused(&["Impersonate-*"]);
+    let (is_ok, output) = check(issuer.dir(), |_| {});
+    assert!(!is_ok, "{output}");
+    assert_line(&output, "FAILED   gateway", &["gatepass:gatepass-issuer"]);
 }
 
 #[test]

@@ -90,3 +90,23 @@ async fn failed_version_request_is_an_outage_and_not_a_refusal() {
 
     assert!(fixture.refusal_reasons().await.is_empty());
 }
+
+#[tokio::test]
+async fn constrained_issuer_does_not_need_a_throttled_version() {
+    let (fixture, version) = fixture(json!({"allowed": false})).await;
+
+    version
+        .send((StatusCode::TOO_MANY_REQUESTS, Json(Value::Null)))
+        .unwrap();
+
+    assert_eq!(fixture.list_pods(AS_BOB).await.0, 200);
+}
+
+#[tokio::test]
+async fn as_in_the_kubeconfig_does_not_make_the_issuer_look_constrained() {
+    let (mut fixture, _version) = fixture(json!({"allowed": true})).await;
+
+    fixture.change_client_config(|config| config.auth_info.impersonate = Some("limited".into()));
+
+    assert_eq!(fixture.list_pods(AS_BOB).await.0, 403);
+}

@@ -145,3 +145,22 @@ async fn strips_hop_by_hop_response_headers() {
     let is_forwarded = ["keep-alive", "audit-id"].map(|name| response.headers().contains_key(name));
     assert_eq!(is_forwarded, [false, true]);
 }
+
+#[tokio::test]
+async fn pod_gets_its_cookies_unchanged_and_none_of_the_dashboards() {
+    let fixture = GatewayFixture::new().await;
+    let forwarded = async |cookies: &str| {
+        let request = Request::get("/api/v1/namespaces/default/pods/web/proxy/");
+        let response = fixture.start_request(request, &[("cookie", cookies)]).await;
+        read_json(response).await.1["cookie"].take()
+    };
+
+    let own = r#"a=1;name=Zoë; bare; q="x y"; note=__Host-gatepass-0=x; __Host-other=1"#;
+    for sent in [
+        own.to_owned(),
+        format!("__Host-gatepass-0=t; {own}; __Host-gatepass-1=t."),
+    ] {
+        assert_eq!(forwarded(&sent).await, json!([own]));
+    }
+    assert_eq!(forwarded("__Host-gatepass-0=t.").await, Value::Null);
+}

@@ -108,3 +108,16 @@ async fn client_gets_the_429_for_its_own_review() {
 
     assert_eq!(status, 429);
 }
+
+#[tokio::test]
+async fn forwards_nothing_while_impersonation_is_lost() {
+    let fixture = GatewayFixture::new().await;
+
+    fixture.gateway.set_impersonation_lost(true);
+    let (status, body) = fixture.list_pods(&[]).await;
+    assert_eq!(status, 503);
+    assert!(body.to_string().contains("Impersonate-*"), "{body}");
+
+    fixture.gateway.set_impersonation_lost(false);
+    assert_eq!(fixture.list_pods(&[]).await.0, 200);
+}

@@ -135,3 +135,26 @@ async fn forgets_idle_sessions_in_background() {
         assert_eq!(session_count(), expected);
     }
 }
+
+#[tokio::test]
+async fn audits_a_review_for_a_service_account_only_under_sudo() {
+    let account = "system:serviceaccount:default:robot";
+    let as_account = [("impersonate-user", account)];
+    let fixture = GatewayFixture::with_api_routes(|_| authorizing_api_server(|_| true)).await;
+
+    fixture
+        .post(SELF_ACCESS_REVIEWS, &as_account, &json!({}))
+        .await;
+    assert!(fixture.audited_requests().await.is_empty());
+
+    let (fixture, _) = with_sudo(fixture).await;
+    fixture
+        .post(SELF_ACCESS_REVIEWS, &as_account, &json!({}))
+        .await;
+    assert_eq!(
+        fixture.audited_requests().await,
+        [format!("POST {SELF_ACCESS_REVIEWS} 200")]
+    );
+    let records = fixture.issuer.audit_sink.records();
+    assert!(records.iter().any(|record| record["actingAs"] == account));
+}

@@ -55,3 +55,38 @@ async fn no_header_or_request_target_chooses_the_upstream() {
         );
     }
 }
+
+async fn status_with_base_path(base_path: &str, path: &str) -> StatusCode {
+    let mut fixture = GatewayFixture::new().await;
+    fixture.change_client_config(|config| {
+        config.cluster_url = format!("{}{base_path}", config.cluster_url)
+            .parse()
+            .unwrap();
+    });
+    fixture
+        .start_request(Request::get(path), &[])
+        .await
+        .status()
+}
+
+#[tokio::test]
+async fn path_cannot_leave_the_api_servers_url() {
+    for path in [
+        "/../x",
+        "/api/..",
+        "/%2E%2e/x",
+        "/..%2fx",
+        "/a%5c..%5cx",
+        "/..;a/x",
+        "*",
+    ] {
+        assert_eq!(status_with_base_path("shop", path).await, 400, "{path}");
+    }
+}
+
+#[tokio::test]
+async fn forwards_dots_that_leave_nothing() {
+    for (base_path, path) in [("", "/a/../b"), ("shop/", "/..data/a..b/...?next=/../up")] {
+        assert_eq!(status_with_base_path(base_path, path).await, 200, "{path}");
+    }
+}
