@@ -295,7 +295,7 @@ recording: {}
   # credentialsSecret: recordings
   # The name of a PersistentVolumeClaim to use instead of a bucket. With several replicas, it must be ReadWriteMany.
   # existingClaim: recordings
-  # Records only the shells that match one of these conditions. By default, all shells are recorded.
+  # Records only the shells that match one of these conditions. By default, every `exec` and `attach` in a pod is recorded.
   # only: {sudo: true, breakGlass: true, namespaces: [payments]}
   # `required` refuses or closes a shell that cannot be recorded, and is the default. `bestEffort` lets it continue.
   # mode: bestEffort

@@ -1,4 +1,4 @@
-//! Runs the jq queries in `docs/monitoring.md` on a real API server's audit log.
+//! Tries the audit policy and the jq queries in `docs/monitoring.md` with a real API server.
 
 use std::fs;
 use std::process::Command;
@@ -94,4 +94,73 @@ fn documented_queries_find_requests_and_revokers() {
             json!(["delete", "alice", true])
         ]
     );
+}
+
+/// A policy that skips service accounts, with the manual's rules at the place that it names.
+fn policy_with_documented_rules() -> String {
+    let mut blocks = code_blocks("docs/monitoring.md", "yaml").into_iter();
+    let rules = blocks.find(|block| block.contains("level: Metadata"));
+    let rules = rules
+        .expect("the manual has rules")
+        .replace("gatepass:gatepass", "gatepass:gatepass-issuer");
+
+    [
+        "apiVersion: audit.k8s.io/v1",
+        "kind: Policy",
+        "omitStages: [RequestReceived]",
+        "rules:",
+        "- {level: RequestResponse, resources: [{resources: [configmaps]}]}",
+        &rules,
+        "- {level: None, userGroups: ['system:serviceaccounts']}",
+    ]
+    .join("\n")
+}
+
+#[test]
+fn documented_policy_records_the_gateways_users() {
+    const REVOCATION: &str = "/apis/gatepass.dev/v1alpha1/revocations/mallory";
+
+    let dir = DIRS.dir("policy-files");
+    let (policy_file, log_file) = (dir.join("policy.yaml"), dir.join("audit.jsonl"));
+    fs::write(&policy_file, policy_with_documented_rules()).expect("the directory is writable");
+    let policy_flag = format!("--audit-policy-file={}", policy_file.display());
+    let log_flag = format!("--audit-log-path={}", log_file.display());
+    let world = World::behind_gateway_with(&DIRS, "policy", &[&policy_flag, &log_flag]);
+
+    let binding = "create clusterrolebinding alice --clusterrole=cluster-admin --user=alice";
+    world
+        .cluster
+        .admin_ok(&binding.split(' ').collect::<Vec<_>>());
+    world
+        .cluster
+        .revoke("mallory", &json!({"target": {"user": "mallory"}}));
+    let alice = world.machine_via_gateway("alice");
+    let events = || -> Vec<Value> {
+        let log = fs::read_to_string(&log_file).unwrap_or_default();
+        log.lines().flat_map(serde_json::from_str).collect()
+    };
+
+    for (verb, path, level) in [
+        ("get", "/api/v1/secrets", "Metadata"),
+        (
+            "get",
+            "/api/v1/namespaces/default/configmaps",
+            "RequestResponse",
+        ),
+        ("delete", REVOCATION, "Metadata"),
+    ] {
+        alice.kubectl(&[verb, "--raw", path]).expect_ok();
+
+        let event = until(path, || {
+            events()
+                .into_iter()
+                .find(|event| event["requestURI"] == path)
+        });
+        assert_eq!(event["impersonatedUser"]["username"], "alice");
+        assert_eq!(event["level"], level);
+    }
+
+    let is_poll =
+        |event: &Value| event["objectRef"]["resource"] == "revocations" && event["verb"] == "list";
+    assert!(!events().iter().any(is_poll));
 }
