@@ -102,6 +102,7 @@ impl<'a> Program<'a> {
             spec,
             issuer: ctx.issuer.as_str(),
             profile: &ctx.settings.profile,
+            state_dir: ctx.paths.state_dir(),
         };
         let terraform_variables = terraform.prepare(self.env, |message| ctx.say(message))?;
 

@@ -6,12 +6,13 @@
 //! and [`credential`] decides which requests get the scoped credential.
 
 mod credential;
+mod fallback;
 mod kubeconfig;
 
 use std::env::{join_paths, split_paths};
 use std::ffi::OsString;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 pub use credential::scoped_credential;
 use gatepass_client::config::settings::Environment;
@@ -34,6 +35,10 @@ const LIST_FILE: &str = "gatepass-scoped-config-paths";
 /// Is `true` under `lend`, also in a process that has detached from it. The name must not begin
 /// with `GATEPASS_`, because released plugins refuse unknown ones.
 const DELEGATED_VARIABLE: &str = "KUBECTL_GATEPASS_DELEGATED";
+
+/// Is `true` in the generated user entry. Providers 2.x merge their `exec` block into that entry,
+/// which replaces its arguments but keeps this variable.
+const ENTRY_VARIABLE: &str = "KUBECTL_GATEPASS_SCOPED_ENTRY";
 
 /// Why Terraform may not be using the selected context.
 #[derive(Debug, thiserror::Error)]
@@ -58,6 +63,7 @@ pub(super) struct Redirect<'a> {
     pub(super) spec: &'a KubeconfigSpec<'a>,
     pub(super) issuer: &'a str,
     pub(super) profile: &'a str,
+    pub(super) state_dir: &'a Path,
 }
 
 impl Redirect<'_> {
@@ -79,7 +85,12 @@ impl Redirect<'_> {
 
             match check(&paths, self.spec.source, env) {
                 Ok(current) => {
-                    variables.push((name, self.write_files(name, paths, &current)?));
+                    credential::record_access(self)?;
+                    let value = match name {
+                        LIST_VARIABLE => self.redirect_list(&paths, &current, &say)?,
+                        _ => self.redirect_path(&paths, &current)?,
+                    };
+                    variables.push((name, value));
                     say(&format!(
                         "{name} points to the new kubeconfig, so that Terraform uses this access"
                     ));
@@ -92,25 +103,44 @@ impl Redirect<'_> {
         Ok(variables)
     }
 
-    /// Returns the variable's new value.
-    fn write_files(
+    /// Returns the new value of `KUBE_CONFIG_PATHS`.
+    fn redirect_list(
         &self,
-        variable: &str,
-        mut paths: Vec<PathBuf>,
+        paths: &[PathBuf],
+        current: &Context,
+        say: impl Fn(&str),
+    ) -> Result<OsString, CredentialDirError> {
+        let config = kubeconfig::build(self, current, self.dir.path())?;
+        self.dir.write(LIST_FILE, &config.to_string())?;
+        let mut generated = vec![self.dir.path().join(LIST_FILE)];
+
+        if self.spec.kind == AccessKind::Delegation {
+            match fallback::write(self, current) {
+                Ok(path) => generated.push(path),
+                Err(error) => say(&format!(
+                    "WARNING: if Terraform outlives this command, its state backend gets your full \
+                     permissions. To prevent that, set {PATH_VARIABLE} instead, or make the state \
+                     directory writable: {error}"
+                )),
+            }
+        }
+
+        // The first file of a list wins, except in providers 2.x, where the last one does.
+        let list = generated.iter().chain(paths).chain(generated.iter().rev());
+        Ok(join_paths(list).map_err(io::Error::other)?)
+    }
+
+    /// Returns the new value of `KUBE_CONFIG_PATH`.
+    fn redirect_path(
+        &self,
+        paths: &[PathBuf],
         current: &Context,
     ) -> Result<OsString, CredentialDirError> {
-        credential::record_access(self)?;
-        let mut config = kubeconfig::build(self, current)?;
-
-        if variable == LIST_VARIABLE {
-            self.dir.write(LIST_FILE, &config.to_string())?;
-            paths.insert(0, self.dir.path().join(LIST_FILE));
-            return Ok(join_paths(paths).map_err(io::Error::other)?);
-        }
+        let mut config = kubeconfig::build(self, current, self.dir.path())?;
 
         // `lend` copies nothing, because its directory may be mounted into a sandbox.
         if self.spec.kind == AccessKind::Role {
-            for path in &paths {
+            for path in paths {
                 kubeconfig::copy_other_entries(path, &mut config)?;
             }
         }

@@ -13,7 +13,8 @@ use serde_json::json;
 use time::Duration;
 
 use super::{
-    DELEGATED_VARIABLE, LIST_FILE, LIST_VARIABLE, PATH_FILE, PATH_VARIABLE, Redirect, paths_in,
+    DELEGATED_VARIABLE, ENTRY_VARIABLE, LIST_FILE, LIST_VARIABLE, PATH_FILE, PATH_VARIABLE,
+    Redirect, paths_in,
 };
 use crate::cli::GetCredentialArgs;
 use crate::kubernetes::target::declares_gateway;
@@ -51,6 +52,11 @@ enum AccessError {
         "this program runs under `kubectl gatepass lend`, so it cannot use the role from `sudo`"
     )]
     RoleUnderLend,
+    #[error(
+        "this program runs under `kubectl gatepass lend` but is not using the access that lend gave \
+         it, so it would get your full permissions"
+    )]
+    OwnCredentialUnderLend,
 }
 
 impl CommandError for AccessError {
@@ -61,6 +67,10 @@ impl CommandError for AccessError {
                  {LIST_VARIABLE}"
             ),
             Self::RoleUnderLend => "start `lend` outside the `sudo` shell".into(),
+            Self::OwnCredentialUnderLend => {
+                "make the provider use the context that `lend` selected, or run it outside `lend`"
+                    .into()
+            }
         })
     }
 }
@@ -96,23 +106,30 @@ pub fn scoped_credential(
     };
     let server = request.cluster.server.as_deref();
 
+    // The variable alone proves nothing, because the Node.js client passes it on to later entries.
+    let is_merged_entry = request.is_client_go && env.var(ENTRY_VARIABLE).is_some();
+    let is_users_entry = server.is_some() && !is_generated_entry && !is_merged_entry;
+
     // A provider that runs the user's entry despite `KUBE_CONFIG_PATH` has selected it on purpose.
     // A list also falls back to that entry once the directory is gone, which must fail below.
-    let is_users_entry = !is_generated_entry && server.is_some();
     if is_users_entry && env.var(PATH_VARIABLE).is_some() {
         return Ok(None);
     }
     let access = Access::read(&dir)?;
 
     let is_for_gateway = match server {
-        Some(server) => is_generated_entry && same_url(server, &access.server),
+        Some(server) => !is_users_entry && same_url(server, &access.server),
         // Most other libraries do not report the server, and take it from the entry's context.
         None if is_generated_entry => !request.is_client_go,
         // A provider's `exec` block does not report its server either.
         None => request.is_client_go && declares_gateway(command, env),
     };
     if !is_for_gateway || !access.has_issuer_and_profile(command, env) {
-        return Ok(None);
+        return match access.kind {
+            // A detached job is no descendant of `lend`, so nothing else would refuse it.
+            AccessKind::Delegation => Err(AccessError::OwnCredentialUnderLend.into()),
+            AccessKind::Role => Ok(None),
+        };
     }
     if access.kind == AccessKind::Role && is_under_lend(env) {
         return Err(AccessError::RoleUnderLend.into());

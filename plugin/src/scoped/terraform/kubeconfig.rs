@@ -8,7 +8,7 @@ use gatepass_api::kubeconfig::{EXTENSION, GATEWAY_FLAG};
 use gatepass_client::text::document;
 use serde_json::{Value, json};
 
-use super::Redirect;
+use super::{ENTRY_VARIABLE, Redirect};
 use crate::kubernetes::kubeconfig::{Context, effective_entries, extension};
 
 const COMMAND: &str = "/user/exec/command";
@@ -23,7 +23,11 @@ const FILE_REFERENCES: [&str; 5] = [
 
 /// `current` is the selected context as Terraform's own files define it. They may give its cluster
 /// another name than kubectl's files do.
-pub(super) fn build(redirect: &Redirect<'_>, current: &Context) -> io::Result<Value> {
+pub(super) fn build(
+    redirect: &Redirect<'_>,
+    current: &Context,
+    credential_dir: &Path,
+) -> io::Result<Value> {
     let spec = redirect.spec;
 
     // This entry replaces the user's, whose other contexts may take their issuer from it.
@@ -43,8 +47,9 @@ pub(super) fn build(redirect: &Redirect<'_>, current: &Context) -> io::Result<Va
             format!("--issuer={}", redirect.issuer),
             format!("--profile={}", redirect.profile),
             GATEWAY_FLAG,
-            format!("--scoped-dir={}", redirect.dir.path().display()),
+            format!("--scoped-dir={}", credential_dir.display()),
         ],
+        "env": [{"name": ENTRY_VARIABLE, "value": "true"}],
         "provideClusterInfo": true,
         "interactiveMode": "Never",
     });

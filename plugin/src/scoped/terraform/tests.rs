@@ -60,7 +60,8 @@ struct Scoped {
 }
 
 impl Scoped {
-    /// `DIR` in the assignments stands for a directory of kubeconfigs.
+    /// `DIR` in the assignments stands for a directory of kubeconfigs. `STATE` names the state
+    /// directory.
     fn new(kind: AccessKind, assignments: &str) -> Self {
         let home = tempfile::tempdir().unwrap();
         for (name, text) in [
@@ -109,6 +110,9 @@ impl Scoped {
             spec: &spec,
             issuer: PROD,
             profile: "default",
+            state_dir: &home
+                .path()
+                .join(original_env.var("STATE").unwrap_or("state")),
         };
         let variables = redirect.prepare(&original_env, say).unwrap();
         let variables = variables
@@ -135,8 +139,10 @@ impl Scoped {
         paths.or(paths_in(LIST_VARIABLE, &self.env)).unwrap()
     }
 
+    /// The first file that exists.
     fn generated_file(&self) -> Value {
-        serde_json::from_slice(&fs::read(&self.paths()[0]).unwrap()).unwrap()
+        let text = self.paths().iter().find_map(|path| fs::read(path).ok());
+        serde_json::from_slice(&text.unwrap()).unwrap()
     }
 
     /// The request of the generated user entry.
@@ -148,6 +154,18 @@ impl Scoped {
             args: args.into_iter().map(OsString::from).collect(),
             ..self.client_go("", server)
         }
+    }
+
+    /// A provider's request that also has the variables of the generated entry.
+    fn merged(&self, args: &str, server: Option<&str>) -> Request {
+        let variables = &self.generated_file()["users"][0]["user"]["exec"]["env"];
+
+        let mut request = self.provider(args, server);
+        for variable in variables.as_array().unwrap() {
+            let [name, value] = ["name", "value"].map(|key| variable[key].as_str().unwrap());
+            request = request.with(name, value);
+        }
+        request
     }
 
     fn provider(&self, args: &str, server: Option<&str>) -> Request {
@@ -368,13 +386,69 @@ fn entry_serves_a_library_that_does_not_report_its_server() {
 #[test]
 fn users_own_entry_inherits_nothing_from_the_generated_one() {
     let scoped = sudo(WITH_PATH);
-    let exec = &scoped.generated_file()["users"][0]["user"]["exec"];
-    assert_eq!(exec["env"], Value::Null);
+    let with_server = json!({
+        "apiVersion": "client.authentication.k8s.io/v1",
+        "spec": {"cluster": {"server": PROD}},
+    });
 
-    let request = scoped
-        .client_go("get-credential --issuer https://prod.test --gateway", None)
-        .with("KUBERNETES_EXEC_INFO", "");
-    assert_eq!(request.token(), None);
+    for info in ["", &with_server.to_string()] {
+        let request = scoped.merged(USUAL_ARGS, None);
+        assert_eq!(request.with("KUBERNETES_EXEC_INFO", info).token(), None);
+    }
+}
+
+#[test]
+fn merged_exec_block_gets_the_role_only_for_the_selected_server() {
+    for scoped in [sudo(WITH_PATH), sudo(WITH_LIST)] {
+        assert_eq!(
+            scoped.merged(USUAL_ARGS, Some(PROD)).token().unwrap(),
+            TOKEN
+        );
+        assert_eq!(scoped.merged(USUAL_ARGS, Some(OTHER)).token(), None);
+    }
+}
+
+#[test]
+fn generated_files_win_from_either_end_of_a_list() {
+    for scoped in [sudo(WITH_LIST), lend(WITH_LIST)] {
+        let mut reversed = scoped.paths();
+        reversed.reverse();
+
+        assert_eq!(reversed, scoped.paths());
+    }
+}
+
+#[test]
+fn refuses_the_users_credential_to_a_job_that_detached_from_lend() {
+    let scoped = lend(WITH_LIST);
+
+    for request in [
+        scoped.provider(USUAL_ARGS, Some(PROD)),
+        scoped.provider("get-credential --issuer https://prod.test", None),
+        scoped.entry(Some(OTHER)),
+    ] {
+        request.assert_refused("would get your full permissions");
+    }
+}
+
+#[test]
+fn refuses_the_state_backend_after_lend_has_ended() {
+    let scoped = lend(WITH_LIST);
+
+    fs::remove_dir_all(scoped.dir.path()).unwrap();
+
+    let config = Config::read_files(scoped.paths()).unwrap();
+    let user = &config.context(None).unwrap().user;
+    assert_eq!(std::env::current_exe().unwrap(), user.exec.command);
+    scoped.entry(Some(PROD)).assert_refused("has ended");
+}
+
+#[test]
+fn lend_warns_if_it_cannot_write_the_fallback() {
+    let scoped = lend(&format!("{WITH_LIST} STATE=DIR/prod"));
+
+    assert!(scoped.messages.contains("if Terraform outlives"));
+    assert_eq!(scoped.entry(Some(PROD)).token().unwrap(), TOKEN);
 }
 
 #[test]
