@@ -41,6 +41,21 @@ impl CommandError for MissingScope {
     }
 }
 
+/// A stored session may belong to anyone who once logged in under the job's account.
+#[derive(Debug, thiserror::Error)]
+#[error("lend delegates only a user's session, but {0} selects a workload's identity")]
+struct WorkloadIdentity(&'static str);
+
+impl CommandError for WorkloadIdentity {
+    fn hint(&self) -> Option<String> {
+        Some(format!(
+            "in a CI job, run the program without lend, and limit the job's permissions with RBAC. \
+             To lend your own access, remove {}",
+            self.0
+        ))
+    }
+}
+
 /// An active delegation and the state needed to renew it.
 struct ActiveDelegation<'a> {
     gateway: &'a Gateway<'a>,
@@ -64,6 +79,9 @@ pub async fn lend(
         return Err(MissingScope.into());
     }
     command.delegation.check()?;
+    if let Some(source) = gateway.workload {
+        return Err(WorkloadIdentity(source.origin()).into());
+    }
 
     let program = match command.program.split_first() {
         Some((program, arguments)) => Some(Program::find(program, arguments, env)?),

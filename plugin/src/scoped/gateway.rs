@@ -9,7 +9,7 @@ use gatepass_client::auth::exchange::{self, Scope};
 use gatepass_client::auth::login::{self, PinnedSession};
 use gatepass_client::auth::logout::revoke_at;
 use gatepass_client::auth::streams::HeldLease;
-use gatepass_client::config::settings::Settings;
+use gatepass_client::config::settings::{Settings, TokenSource};
 use gatepass_client::error::{CommandError, Error};
 use gatepass_client::exec_credential::ExecCluster;
 use gatepass_client::issuer::{Fallback, IssuerError};
@@ -35,6 +35,8 @@ pub struct Gateway<'a> {
     /// The selected kubeconfig context.
     pub source: &'a Context,
     pub cluster: &'a ExecCluster,
+    /// Set if kubectl logs in to this context as a workload, and not with the user's session.
+    pub workload: Option<&'a TokenSource>,
     session: PinnedSession,
     /// The newest token from [`Gateway::issue_token`].
     pub lease: HeldLease,
@@ -107,6 +109,7 @@ impl Gateway<'_> {
                 context: login::ensure_trusted(&ctx).await?,
                 source,
                 cluster: &target.info.cluster,
+                workload: target.settings.workload.as_ref(),
                 session: PinnedSession::default(),
                 lease: HeldLease::default(),
             })

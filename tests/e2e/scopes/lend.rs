@@ -681,3 +681,19 @@ fn delegated_clients_survive_token_renewal() {
         k9s.wait_for_text(&["access denied", "secrets"]);
     });
 }
+
+#[test]
+fn job_cannot_lend_a_stored_session() {
+    let world = World::behind_gateway(&DIRS, "job");
+    let alice = world.machine_via_gateway("alice");
+    alice.whoami();
+    let lend = ["lend", "--read", "--", "true"];
+    let refusal = ["delegates only a user's session", "GATEPASS_ID_TOKEN"];
+
+    let mut job = alice.command("kubectl-gatepass");
+    job.args(lend).env("GATEPASS_ID_TOKEN", "token");
+    alice.run(&mut job).expect_refused(&refusal);
+
+    alice.configure(|config| config["idTokenCommand"] = json!(["true"]));
+    alice.gatepass(&lend).expect_refused(&["idTokenCommand"]);
+}

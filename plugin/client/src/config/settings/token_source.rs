@@ -41,6 +41,15 @@ impl TokenSource {
         Ok(file.id_token_command.clone().map(Self::Command))
     }
 
+    /// What selects this source, for messages.
+    pub fn origin(&self) -> &'static str {
+        match self {
+            Self::GitHubActions { .. } => "ACTIONS_ID_TOKEN_REQUEST_URL",
+            Self::Static(_) => "GATEPASS_ID_TOKEN or GATEPASS_ID_TOKEN_FILE",
+            Self::Command(_) => "the setting idTokenCommand",
+        }
+    }
+
     /// Derives a profile name from a static token's `iss` and `sub` claims, so that service
     /// accounts never share a cached credential. Returns `None` for other sources, where each run
     /// may belong to a different job.
