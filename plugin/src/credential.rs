@@ -10,3 +10,4 @@ pub mod invocation;
 mod recipient;
 pub mod recovery;
 pub mod refresh;
+pub mod version_probe;

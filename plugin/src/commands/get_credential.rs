@@ -26,7 +26,7 @@ use crate::break_glass::emergency::{self, Emergency};
 use crate::cli::GetCredentialArgs;
 use crate::credential::invocation::{Invocation, Services};
 use crate::credential::recovery::replace_if_rejected;
-use crate::credential::refresh;
+use crate::credential::{refresh, version_probe};
 use crate::error::UsageError;
 use crate::kubernetes::target::Resolver;
 use crate::logging;
@@ -111,6 +111,11 @@ fn run_steps(
 
     let mut ctx = invocation.auth_context(services)?;
     let cached = cache::load(&ctx);
+    // Even a renewal would make `logout` or `break-glass open` wait for the issuer.
+    if !matches!(cached, Cached::Fresh(_)) && version_probe::parent_needs_no_credential() {
+        return Err(Error::AlreadyReported);
+    }
+
     background::restart_if_needed(&ctx, &cached);
     if let Cached::Fresh(cached) = cached {
         groups::report_loss(&ctx, &cached);

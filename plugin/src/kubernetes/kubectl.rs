@@ -29,6 +29,10 @@ const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 /// A read of this size empties a pipe, so it does not split a log line.
 const PIPE_CAPACITY: usize = 64 * 1024;
 
+/// Keeps kuberlr, the kubectl of Rancher Desktop, from asking the cluster for its version first.
+/// gcloud's kubectl still asks, but the plugin then starts no login.
+const KUBERLR_VARIABLE: &str = "KUBERLR_RESOLVING_VERSION";
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Show {
     /// The user sees kubectl's output and messages, and can log in.
@@ -89,7 +93,9 @@ pub(crate) async fn inspect(
     kubectl: &mut Command,
     timeout: Duration,
 ) -> Result<Output, KubectlError> {
-    kubectl.env(nesting::INSPECTION_VARIABLE, "true");
+    kubectl
+        .env(nesting::INSPECTION_VARIABLE, "true")
+        .env(KUBERLR_VARIABLE, "1");
     tokio::time::timeout(timeout, execute(kubectl, Show::Nothing))
         .await
         .map_err(|_| KubectlError::Timeout(timeout))?

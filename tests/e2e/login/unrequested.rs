@@ -1,5 +1,8 @@
 //! Logins that the user did not ask for: version probes, and programs without a terminal.
 
+use std::os::unix::process::CommandExt as _;
+
+use harness::system::process::write_atomically;
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;
 use serde_json::Value;
@@ -29,6 +32,35 @@ fn version_probe_leaves_login_to_the_command() {
         (alice.opened_urls().len(), world.issuer.issued_count()),
         (1, 1)
     );
+}
+
+/// A shell stands in for gcloud's kubectl, with a script for each command.
+#[test]
+fn kubectl_command_that_needs_no_credential_starts_no_login() {
+    let world = World::new(&DIRS, "gcloud");
+    let alice = world.machine_without_desktop("alice");
+    let kubectl = |command: &str| {
+        let script = "kubectl-gatepass get-credential >/dev/null || exit 1";
+        write_atomically(&alice.dir.join("home").join(command), script);
+
+        let request = alice.get_credential_command(&world.issuer);
+        let variables = request
+            .get_envs()
+            .filter_map(|(name, value)| Some((name, value?)));
+        alice.run(
+            alice
+                .command("sh")
+                .arg0("kubectl")
+                .arg(command)
+                .envs(variables),
+        )
+    };
+
+    assert!(!kubectl("config").ok);
+    assert!(alice.opened_urls().is_empty());
+
+    kubectl("get").expect_ok();
+    kubectl("config").expect_ok();
 }
 
 #[test]

@@ -18,9 +18,6 @@ use crate::kubernetes::nesting;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Keeps kuberlr, the kubectl of Rancher Desktop, from asking the cluster for its version first.
-const KUBERLR_VARIABLE: &str = "KUBERLR_RESOLVING_VERSION";
-
 /// The exit codes of a shell or a version manager's shim that has no program to run.
 const NO_PROGRAM_CODES: [Option<i32>; 2] = [Some(126), Some(127)];
 
@@ -158,7 +155,7 @@ async fn view(
 
     let connection = ConnectionArgs::new(context, env.kubeconfig_flag.as_deref());
     let mut command = kubectl::command(&connection, &["config", "view", "--raw", "--output=json"]);
-    command.args(scope).env(KUBERLR_VARIABLE, "1");
+    command.args(scope);
 
     let config = match kubectl::inspect(&mut command, TIMEOUT).await {
         Ok(output) => parse_view(&output, env),
