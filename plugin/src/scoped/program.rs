@@ -1,10 +1,9 @@
 //! The program that `lend` or `sudo` runs.
 
-use std::env::consts::EXE_EXTENSION;
 use std::env::split_paths;
 use std::ffi::{OsStr, OsString};
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::process::ExitStatus;
 
@@ -19,9 +18,17 @@ use super::credential_dir::{CredentialDir, KubeconfigSpec};
 use super::gateway::Gateway;
 use super::terraform::Redirect;
 
+/// The extensions in Windows' default `PATHEXT` that [`Command`] can start, in that order.
+const EXTENSIONS: &[&str] = if cfg!(windows) {
+    &["com", "exe", "bat", "cmd"]
+} else {
+    &[]
+};
+
 /// A program whose executable was found, and its arguments.
 pub struct Program<'a> {
     path: &'a Path,
+    executable: PathBuf,
     arguments: &'a [OsString],
     env: &'a Environment,
 }
@@ -51,17 +58,12 @@ impl<'a> Program<'a> {
         env: &'a Environment,
     ) -> Result<Self, ProgramError> {
         let path = Path::new(program);
-        let exists =
-            |path: &Path| path.is_file() || path.with_added_extension(EXE_EXTENSION).is_file();
-        let is_found = match path.components().count() {
-            1 => {
-                split_paths(env.var("PATH").unwrap_or_default()).any(|dir| exists(&dir.join(path)))
-            }
-            _ => exists(path),
-        };
+        let executable = locate(path, env.var("PATH").unwrap_or_default(), EXTENSIONS);
+        let is_found = executable.is_some();
 
         let program = Self {
             path,
+            executable: executable.unwrap_or_default(),
             arguments,
             env,
         };
@@ -106,7 +108,7 @@ impl<'a> Program<'a> {
         };
         let terraform_variables = terraform.prepare(self.env, |message| ctx.say(message))?;
 
-        let mut command = Command::new(self.path);
+        let mut command = Command::new(&self.executable);
         command
             .args(self.arguments)
             .env("KUBECONFIG", credential_dir.kubeconfig())
@@ -124,6 +126,33 @@ impl<'a> Program<'a> {
 
         propagate_exit(status)
     }
+}
+
+/// Returns the path to give to [`Command`], which would itself add no extension but `.exe`.
+fn locate(program: &Path, search_path: &str, extensions: &[&str]) -> Option<PathBuf> {
+    let candidates: Vec<_> = match program.components().count() {
+        1 => split_paths(search_path)
+            .map(|dir| dir.join(program))
+            .collect(),
+        _ => vec![program.into()],
+    };
+
+    // Extensions come first, because npm installs a Unix script `npx` beside `npx.cmd`.
+    // An empty entry of `PATH` must not select a file in the working directory.
+    for candidate in candidates
+        .iter()
+        .filter(|path| path.components().count() > 1)
+    {
+        let mut files = extensions
+            .iter()
+            .map(|extension| candidate.with_added_extension(extension));
+        if let Some(file) = files.find(|file| file.is_file()) {
+            return Some(file);
+        }
+    }
+
+    let exists = candidates.iter().any(|path| path.is_file());
+    exists.then(|| program.into())
 }
 
 /// Propagates a child's exit code. If the child was killed, uses 255, as ssh does for its own
@@ -146,5 +175,28 @@ pub async fn unless_interrupted<T>(
     tokio::select! {
         result = work => result,
         _ = signals.next() => Err(Error::ChildExited(SIGINT_EXIT_CODE)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn prefers_the_file_with_an_executable_extension() {
+        let dir = tempfile::tempdir().unwrap();
+        for name in ["npx", "npx.cmd"] {
+            std::fs::write(dir.path().join(name), "").unwrap();
+        }
+        let search_path = dir.path().to_str().unwrap();
+        let find = |name: &str, extensions: &[&str]| locate(name.as_ref(), search_path, extensions);
+
+        assert_eq!(
+            find("npx", &["exe", "cmd"]),
+            Some(dir.path().join("npx.cmd"))
+        );
+        assert_eq!(find("npx.cmd", &["cmd"]), Some("npx.cmd".into()));
+        assert_eq!(find("npx", &[]), Some("npx".into()));
+        assert_eq!(find("npm", &["cmd"]), None);
     }
 }
