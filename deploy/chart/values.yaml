@@ -250,8 +250,8 @@ tls:
   # `tls.secret` if your CA requires one, as Vault does by default.
   issuerRef: {}
   # The PEM CA of the serving certificate, if that CA is private. Users and break-glass kits pin it, so it must keep its key for years.
-  # With cert-manager's defaults, a CA gets a new key after 60 days, which locks every user out. See docs/helm-chart.md. If the Secret's
-  # own ca.crt is long-lived, you can set config.listen.tls.authority to /run/tls/ca.crt instead.
+  # With cert-manager's defaults, a CA gets a new key after 60 days, which locks every user out. A CA that is renewed with the same key
+  # does so too when its first certificate expires, unless users have repeated `setup`. See docs/helm-chart.md.
   ca: ""
 
 # The web dashboard. See docs/dashboard.md. It requires `tls` or `terminatingProxy`, and an additional redirect URI at the identity provider.

@@ -2,5 +2,6 @@
 //! file, and the [`trusted_issuers`] that this machine has pinned.
 
 pub mod ca_bundle;
+pub mod ca_expiry;
 pub mod settings;
 pub mod trusted_issuers;

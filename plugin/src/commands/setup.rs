@@ -183,7 +183,12 @@ fn warn_about_changes(
         Ok(_) => {}
     }
     if old.certificate_authority != new.certificate_authority {
-        warn("the issuer's CA differs from the one that you trusted before");
+        match (&old.certificate_authority, &new.certificate_authority) {
+            (Some(old), Some(new)) if ca::have_same_keys(old, new) => {
+                ctx.say("the issuer's CA has a new certificate for the key that you already trust");
+            }
+            _ => warn("the issuer's CA differs from the one that you trusted before"),
+        }
     }
     if old_idp.certificate_authority != new_idp.certificate_authority {
         warn("the identity provider's CA differs from the one that you trusted before");

@@ -34,6 +34,7 @@ use crate::auth::attempts::Stage;
 use crate::auth::context::{AuthContext, TrustedContext};
 use crate::auth::credential::Credential;
 use crate::auth::{background, exchange, store};
+use crate::config::ca_expiry;
 use crate::config::settings::Settings;
 use crate::config::trusted_issuers::TrustedIssuer;
 use crate::error::Error;
@@ -298,6 +299,9 @@ impl Login<'_> {
                 "{warning}\n  next: if you lack access that you need, send this message to your \
                  platform team"
             ));
+        }
+        if let Some(warning) = ca_expiry::warning(&ctx.pins, ctx.clock.now()) {
+            ctx.say(&format!("WARNING: {warning}\n  next: {}", ca_expiry::HINT));
         }
         warn_about_header_limit(ctx, &credential).await;
         Ok(credential)

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use gatepass_api::IdentityProvider;
 use gatepass_api::gateway::Authentication;
+use gatepass_client::config::ca_expiry;
 use gatepass_client::config::settings::{IssuerUrl, Settings};
 use gatepass_client::config::trusted_issuers::{self, PinnedIdp, TrustedIssuer};
 use gatepass_client::error::Error;
@@ -72,6 +73,12 @@ pub(super) async fn check<'a>(
     .await;
 
     let (mut results, responses): (Vec<_>, Vec<_>) = issuers.into_iter().unzip();
+    for issuer in trusted {
+        if let Some(warning) = ca_expiry::warning(issuer, clock.now()) {
+            results.push(CheckResult::warning("issuer", warning, ca_expiry::HINT));
+        }
+    }
+
     let offsets = responses
         .iter()
         .flatten()

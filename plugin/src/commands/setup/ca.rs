@@ -95,6 +95,14 @@ pub(super) fn key_hash(blocks: &[Pem]) -> Option<Digest> {
     Some(digest(&SHA256, &keys.concat()))
 }
 
+/// Whether two PEM bundles have the same public keys, as they do after a renewal.
+pub(super) fn have_same_keys(one: &str, other: &str) -> bool {
+    let hash = |bundle: &str| key_hash(&pem::parse_many(bundle).ok()?);
+    hash(one)
+        .zip(hash(other))
+        .is_some_and(|(one, other)| one.as_ref() == other.as_ref())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -110,6 +118,15 @@ mod tests {
         bundle.reverse();
 
         assert_eq!(select_by_hash(&bundle, hash.as_ref()), Some(&bundle[..]));
+    }
+
+    #[test]
+    fn replaced_or_added_key_is_not_a_renewal() {
+        let [pinned, other] = [new_ca(), new_ca()].map(|ca| pem::encode(&ca));
+
+        assert!(have_same_keys(&pinned, &pinned));
+        assert!(!have_same_keys(&pinned, &other));
+        assert!(!have_same_keys(&pinned, &format!("{pinned}{other}")));
     }
 
     #[test]
