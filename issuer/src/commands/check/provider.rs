@@ -248,7 +248,9 @@ impl LoginProbe<'_> {
             response.map(|response| (response.status(), response.headers().clone()))
         };
 
-        let message = match request.probe(get).await? {
+        let verdict = request.probe(get).await?;
+        let is_client_known = matches!(verdict, Verdict::Accepted);
+        let message = match verdict {
             Verdict::Accepted => "the provider accepts the client ID, redirect URI and scopes",
             Verdict::Inconclusive => {
                 "the provider shows a page instead of redirecting, so the client ID, redirect URI \
@@ -260,8 +262,15 @@ impl LoginProbe<'_> {
             }
         };
 
-        self.check_client_auth().await?;
-        Ok(message)
+        match self.check_client_auth().await? {
+            None => Ok(message),
+            Some(problem) if is_client_known => Err(problem.into()),
+            Some(problem) => Err(format!(
+                "{problem}. An unknown client ID gets the same response, so also check {}",
+                self.client_id_settings()
+            )
+            .into()),
+        }
     }
 
     fn explain_error_page(&self, status: StatusCode) -> String {
@@ -313,8 +322,8 @@ impl LoginProbe<'_> {
     }
 
     /// Tries to redeem a made-up authorization code. The provider's error reveals whether the
-    /// client secret is missing or wrong.
-    async fn check_client_auth(&self) -> Result<(), Box<dyn Error>> {
+    /// client secret is missing or wrong, in which case this returns the problem.
+    async fn check_client_auth(&self) -> Result<Option<String>, Box<dyn Error>> {
         let client = oauth::client(&self.client.id, self.secret)
             .set_token_uri(TokenUrl::from_url(self.endpoint("token_endpoint")?))
             .set_redirect_uri(RedirectUrl::new(self.redirect_uri.clone())?);
@@ -340,22 +349,21 @@ impl LoginProbe<'_> {
             return Err(error.into());
         }
 
-        if is_rejected.get() {
-            if self.secret.is_some() {
-                Err("the provider rejected the client secret")?;
-            } else if self.key == WEB_KEY {
-                Err(
-                    "the provider requires a client secret: set web.clientSecretFile, or the chart \
-                     value web.clientSecret",
-                )?;
-            }
-            Err(format!(
+        Ok(is_rejected.get().then(|| self.explain_client_rejection()))
+    }
+
+    fn explain_client_rejection(&self) -> String {
+        match (self.secret, self.key) {
+            (Some(_), _) => "the provider rejected the client secret".into(),
+            (None, WEB_KEY) => "the provider requires a client secret: set web.clientSecretFile, \
+                                or the chart value web.clientSecret"
+                .into(),
+            (None, _) => format!(
                 "the provider requires a client secret. Register {:?} as a public client, without \
                  client authentication",
                 self.client.id
-            ))?;
+            ),
         }
-        Ok(())
     }
 
     fn endpoint(&self, name: &str) -> Result<Url, Box<dyn Error>> {

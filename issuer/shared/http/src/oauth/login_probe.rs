@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use oauth2::http::header::LOCATION;
+use oauth2::http::header::{LOCATION, SET_COOKIE};
 use oauth2::http::{HeaderMap, StatusCode};
 use url::Url;
 
@@ -52,15 +52,51 @@ impl LoginRequest<'_> {
         get: impl AsyncFn(Url) -> Result<(StatusCode, HeaderMap), E>,
     ) -> Result<Verdict, E> {
         // With `prompt=none`, the provider reports errors immediately instead of showing a page.
-        let (status, headers) = get(self.url(Some("none"))).await?;
-        let verdict = self.interpret(status, &headers);
+        let verdict = self.send(self.url(Some("none")), &get).await?;
         if !matches!(verdict, Verdict::ErrorPage(_)) {
             return Ok(verdict);
         }
 
         // Some providers fail on `prompt=none`.
-        let (status, headers) = get(self.url(None)).await?;
-        Ok(self.interpret(status, &headers))
+        self.send(self.url(None), &get).await
+    }
+
+    async fn send<E>(
+        &self,
+        url: Url,
+        get: &impl AsyncFn(Url) -> Result<(StatusCode, HeaderMap), E>,
+    ) -> Result<Verdict, E> {
+        let (status, headers) = get(url).await?;
+        let verdict = self.interpret(status, &headers);
+        let (Verdict::Inconclusive, Some(page)) = (&verdict, self.forwarded_to(&headers)) else {
+            return Ok(verdict);
+        };
+
+        // A working login page may fail in other ways, such as with a Kerberos challenge.
+        let is_conclusive = |status: StatusCode| {
+            status.is_redirection()
+                || matches!(status, StatusCode::BAD_REQUEST | StatusCode::NOT_FOUND)
+        };
+        Ok(match get(page).await {
+            Ok((status, headers)) if is_conclusive(status) => self.interpret(status, &headers),
+            Ok(_) | Err(_) => verdict,
+        })
+    }
+
+    /// The provider's own page to which it forwards the request. Dex checks the client only there.
+    /// A page that depends on a cookie would refuse even a valid request from this probe.
+    fn forwarded_to(&self, headers: &HeaderMap) -> Option<Url> {
+        let page = self.location(headers)?;
+        let has_same_origin = page.origin() == self.endpoint.origin();
+        let has_request = page.query_pairs().any(|(name, _)| name == "redirect_uri");
+
+        (has_same_origin && has_request && !headers.contains_key(SET_COOKIE)).then_some(page)
+    }
+
+    fn location(&self, headers: &HeaderMap) -> Option<Url> {
+        self.endpoint
+            .join(headers.get(LOCATION)?.to_str().ok()?)
+            .ok()
     }
 
     fn url(&self, prompt: Option<&str>) -> Url {
@@ -88,8 +124,7 @@ impl LoginRequest<'_> {
             return Verdict::ErrorPage(status);
         }
 
-        let location = headers.get(LOCATION).and_then(|url| url.to_str().ok());
-        let Some(location) = location.and_then(|url| self.endpoint.join(url).ok()) else {
+        let Some(location) = self.location(headers) else {
             return Verdict::Inconclusive;
         };
 
@@ -105,6 +140,42 @@ impl LoginRequest<'_> {
             Verdict::Accepted
         } else {
             Verdict::Inconclusive
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn follows_only_a_stateless_redirect_within_the_origin() {
+        let request = LoginRequest {
+            endpoint: &Url::parse("https://idp.test/auth").unwrap(),
+            client_id: "gatepass",
+            redirect_uri: &loopback_redirect_uri(None),
+            scopes: "openid",
+            parameters: &BTreeMap::new(),
+        };
+
+        for (location, sets_cookie, is_followed) in [
+            ("/auth/ldap?redirect_uri=a", false, true),
+            ("/auth/ldap?redirect_uri=a", true, false),
+            ("/interaction/1", false, false),
+            ("//other.test/auth?redirect_uri=a", false, false),
+            ("http://idp.test/auth?redirect_uri=a", false, false),
+        ] {
+            let mut headers = HeaderMap::new();
+            headers.insert(LOCATION, location.parse().unwrap());
+            if sets_cookie {
+                headers.insert(SET_COOKIE, "session=1".parse().unwrap());
+            }
+
+            assert_eq!(
+                request.forwarded_to(&headers).is_some(),
+                is_followed,
+                "{location}"
+            );
         }
     }
 }

@@ -137,6 +137,36 @@ async fn predicts_login_outcome() {
 }
 
 #[tokio::test]
+async fn reports_a_refusal_behind_one_redirect() {
+    let provider = FakeProvider::start().await;
+    let redirect = Some(("location", "/auth/ldap?redirect_uri=a".to_owned()));
+    provider.respond_with("/auth", 302, redirect.clone(), "");
+
+    for (status, header, expected) in [
+        (400, None, "the client ID or the redirect URI"),
+        (404, None, "the client ID or the redirect URI"),
+        (200, None, "shows a page"),
+        (401, None, "shows a page"),
+        (302, redirect, "shows a page"),
+    ] {
+        provider.respond_with("/auth/ldap", status, header, "");
+        let report = run_check(&provider, json!({})).await;
+        assert!(report.contains(expected), "{status}: {report}");
+    }
+}
+
+#[tokio::test]
+async fn suspects_a_client_id_that_the_provider_has_not_confirmed() {
+    let provider = FakeProvider::start().await;
+    provider.respond("/auth", "");
+    provider.respond_with("/token", 401, None, r#"{"error": "invalid_client"}"#);
+
+    let report = run_check(&provider, json!({})).await;
+
+    assert!(report.contains("unknown client ID"), "{report}");
+}
+
+#[tokio::test]
 async fn secret_fails_only_if_header_and_form_are_rejected() {
     let provider = FakeProvider::start().await;
     provider.respond("/auth", "");
