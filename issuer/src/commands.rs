@@ -246,11 +246,11 @@ fn run_whois(
     idp: Option<&str>,
 ) -> Result<(), CommandError> {
     let authenticators = Configuration::read_authenticators(config_file)?;
-    let claims = match claims_file {
-        Some(file) => whois::read_claims(file)?,
+    let (claims, scopes) = match claims_file {
+        Some(file) => (whois::read_claims(file)?, Vec::new()),
         None => new_runtime()?.block_on(whois::log_in(&authenticators, idp))?,
     };
-    let (report, outcome) = whois::whois(&authenticators, &claims)?;
+    let (report, outcome) = whois::whois(&authenticators, &claims, &scopes)?;
     write_stdout(report.as_bytes())?;
     Ok(outcome.map_err(WhoisError::from)?)
 }

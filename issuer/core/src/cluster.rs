@@ -151,7 +151,17 @@ pub struct JwtAuthenticator {
 impl JwtAuthenticator {
     /// Maps claims to an identity, without verifying them.
     pub fn identity(&self, claims: &Map<String, Value>) -> Result<MappedIdentity, mapping::Error> {
-        self.mapping.identity(claims, &self.subject_id(claims), &[])
+        self.identity_with_scopes(claims, &[])
+    }
+
+    /// Like [`Self::identity`], but advises adding no scope that the login already requested.
+    pub fn identity_with_scopes(
+        &self,
+        claims: &Map<String, Value>,
+        requested_scopes: &[String],
+    ) -> Result<MappedIdentity, mapping::Error> {
+        self.mapping
+            .identity(claims, &self.subject_id(claims), requested_scopes)
     }
 
     /// The result of each validation rule for these claims.

@@ -71,6 +71,7 @@ fn authenticator_for<'a>(
 pub(crate) fn whois(
     authenticators: &[JwtAuthenticator],
     claims: &Map<String, Value>,
+    requested_scopes: &[String],
 ) -> Result<(String, Result<(), mapping::Error>), WhoisError> {
     let issuer = claims.get("iss").and_then(Value::as_str);
     let authenticator = authenticator_for(authenticators, issuer).ok_or_else(|| {
@@ -87,7 +88,7 @@ pub(crate) fn whois(
         add_line(&verdict.location, &format!("{outcome:<5}{}", verdict.rule));
     }
 
-    let identity = match authenticator.identity(claims) {
+    let identity = match authenticator.identity_with_scopes(claims, requested_scopes) {
         Ok(identity) => identity,
         Err(error) => return Ok((report, Err(error))),
     };

@@ -532,6 +532,14 @@ fn interactive_whois_shows_each_rule_result() {
         output.contains("username                  alice\ngroups                    night\n"),
         "{output}"
     );
+
+    // The login requested the scope `profile`, so adding that scope would not help.
+    world
+        .idp
+        .set_user("alice", &json!({"claims": {"preferred_username": null}}));
+    let (_, _, errors) = run_whois();
+    assert!(errors.contains("no claim `preferred_username`"), "{errors}");
+    assert!(!errors.contains("add the scope"), "{errors}");
 }
 
 #[test]

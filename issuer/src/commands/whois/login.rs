@@ -27,24 +27,26 @@ struct CallbackQuery {
 }
 
 /// Logs in at the provider with this OIDC issuer URL, or at the only configured provider, and
-/// returns the ID token's claims.
+/// returns the ID token's claims and the requested scopes.
 pub(crate) async fn log_in(
     authenticators: &[JwtAuthenticator],
     issuer: Option<&str>,
-) -> Result<Map<String, Value>, WhoisError> {
+) -> Result<(Map<String, Value>, Vec<String>), WhoisError> {
     let login_error = |problem: &dyn ToString| WhoisError::Login(problem.to_string());
     let authenticator = authenticator_for(authenticators, issuer).ok_or_else(|| {
         login_error(
             &"pass --idp with the URL of one of the identity providers in authentication.jwt",
         )
     })?;
-    let token = obtain_id_token(authenticator)
+    let (token, scopes) = obtain_id_token(authenticator)
         .await
         .map_err(|error| login_error(&https::error_chain(&*error)))?;
-    Ok(unverified_claims(token.expose())?)
+    Ok((unverified_claims(token.expose())?, scopes))
 }
 
-async fn obtain_id_token(authenticator: &JwtAuthenticator) -> Result<Token, Box<dyn Error>> {
+async fn obtain_id_token(
+    authenticator: &JwtAuthenticator,
+) -> Result<(Token, Vec<String>), Box<dyn Error>> {
     let idp = &authenticator.idp;
     let client = idp
         .clients
@@ -64,7 +66,7 @@ async fn obtain_id_token(authenticator: &JwtAuthenticator) -> Result<Token, Box<
         ),
     };
     let scopes = authenticator.scopes(client, supported_scopes(&flow.metadata).as_deref());
-    let (authorization_url, flow_state) = flow.begin(scopes, &client.parameters, None)?;
+    let (authorization_url, flow_state) = flow.begin(scopes.clone(), &client.parameters, None)?;
     eprintln!("Open this URL in your browser:\n\n  {authorization_url}\n");
 
     let (sender, mut receiver) = mpsc::channel(1);
@@ -92,5 +94,5 @@ async fn obtain_id_token(authenticator: &JwtAuthenticator) -> Result<Token, Box<
             "the identity provider returned the error {error:?} instead of an authorization code"
         )
     })?;
-    Ok(flow.redeem(code, flow_state).await?)
+    Ok((flow.redeem(code, flow_state).await?, scopes))
 }

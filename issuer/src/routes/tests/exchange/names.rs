@@ -428,7 +428,8 @@ async fn whois_matches_real_login() {
     let response = issuer.exchange(&request).await;
     let authenticators = &issuer.app.config.load().cluster.authenticators;
     let (output, _) =
-        crate::commands::whois::whois(authenticators, request.claims.as_object().unwrap()).unwrap();
+        crate::commands::whois::whois(authenticators, request.claims.as_object().unwrap(), &[])
+            .unwrap();
     assert!(output.contains("yes  claims.sub != ''"), "{output}");
     assert!(
         output.contains(response.assert_issued()["uid"].as_str().unwrap()),
