@@ -212,6 +212,7 @@ fn offline_problems(
         .chain(webhook.and_then(|webhook| webhook.read_secrets().err()))
         .map(|problem| CheckResult::Failed(problem.to_string()))
         .chain(scope_warnings.into_iter().map(CheckResult::Warning))
+        .chain(check::pasted::check(&config.cluster))
         .chain(rotate::check_schedule(&config.keys))
         .chain(check::keys::check_undone_changes(
             &config.keys.dropped,

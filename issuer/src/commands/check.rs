@@ -5,6 +5,7 @@ mod direct;
 mod extra;
 pub(crate) mod keys;
 mod kits;
+pub(super) mod pasted;
 mod provider;
 mod proxy;
 pub(super) mod screen;

@@ -63,6 +63,21 @@ fn assert_line(output: &str, prefix: &str, phrases: &[&str]) {
 }
 
 #[test]
+fn warns_about_pasted_quotes_and_spaces() {
+    let world = World::behind_gateway(&DIRS, "pasted");
+
+    let (ok, output) = check(&world.dir.join("issuer"), |config| {
+        config["authentication"]["jwt"][0]["claimMappings"]["groups"]["prefix"] = json!("“idp:”");
+        config["sudo"] = json!([{"role": "admin", "for": ["‘dev’"], "approval": {"by": ["on\u{a0}call"], "count": 1}}]);
+    });
+
+    assert!(ok, "{output}");
+    assert_line(&output, "WARNING", &["groups.prefix", "U+201C"]);
+    assert_line(&output, "WARNING", &["sudo[0].for", "U+2018"]);
+    assert_line(&output, "WARNING", &["sudo[0].approval.by", "U+00A0"]);
+}
+
+#[test]
 fn login_warnings_do_not_fail_the_check() {
     let world = World::with_setup(&DIRS, "login-warnings", |setup| {
         setup.enable_gateway();
