@@ -89,9 +89,7 @@ fuzz: ## fuzz each parser of untrusted input in turn: MINUTES=60 per target
 release: ## build both static release binaries into target/dist
 	deploy/release/build
 
-image: ## build the issuer's container image on Linux, with podman, buildah or docker: IMAGE=name:tag
-	@test "$$(uname -s)" = Linux || { echo "The image needs a Linux binary: run make image on Linux, for example in a virtual machine" >&2; exit 1; }
-	@$(MAKE) release
+image: ## build the issuer's container image with podman, buildah or docker: IMAGE=name:tag PLATFORM=linux/amd64
 	deploy/release/image
 
 clean: ## remove target/, including the Kubernetes build of the extended tier
