@@ -25,6 +25,8 @@ idp:
   # usernameExpression: "claims.email_verified && claims.email.matches('^[^@]+@example[.]com$') ? claims.email.split('@')[0] : ''"
   # A CEL expression to use instead of groupsClaim and groupsPrefix.
   # groupsExpression: claims.realm_access.roles
+  # Claims that an ID token must have, with exactly these string values, as with the API server's `--oidc-required-claim`.
+  # requiredClaims: {hd: example.com}
   # The HTTP proxy for reaching the identity provider, such as http://proxy.example.com:3128.
   proxy: ""
   # PEM CA certificates to trust for the identity provider. Defaults to the public CAs.
@@ -129,7 +131,7 @@ replicas: 2
 resources:
   requests: {cpu: 50m, memory: 64Mi}
   limits: {memory: 1Gi}
-# Labels that a node must have to run the pods.
+# Labels that a node must have to run the pods. Unless they name an operating system, the chart adds `kubernetes.io/os: linux`.
 nodeSelector: {}
 # Taints that the pods tolerate.
 tolerations: []

@@ -77,6 +77,9 @@
 {{- end }}
 
 {{- define "gatepass.checkProviders" -}}
+{{- if and .Values.idp.requiredClaims (.Values.config.authentication).jwt }}
+{{- fail "config.authentication.jwt replaces the provider in idp, so idp.requiredClaims would not be enforced: move the claims to that entry's claimValidationRules" }}
+{{- end }}
 {{- range $position, $provider := (.Values.config.authentication).jwt }}
 {{- if not (and ($provider).issuer ($provider).claimMappings) }}
 {{- fail (printf "config.authentication.jwt replaces the provider in idp, so its entry %d needs issuer and claimMappings. To change that provider, set a value such as idp.maxTokenAge instead. To add a provider, use extraIdentityProviders" $position) }}

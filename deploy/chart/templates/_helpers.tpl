@@ -163,6 +163,12 @@ authentication:
       {{- with $idp.ca }}
       certificateAuthority: {{ . | quote }}
       {{- end }}
+    {{- with $idp.requiredClaims }}
+    claimValidationRules:
+    {{- range $claim, $value := . }}
+    - {{ dict "claim" $claim "requiredValue" $value | toJson }}
+    {{- end }}
+    {{- end }}
     claimMappings:
       {{- if $idp.usernameExpression }}
       username: {expression: {{ $idp.usernameExpression | quote }}}

@@ -63,9 +63,10 @@ spec:
       {{- with .Values.priorityClassName | default (.Values.global).priorityClassName }}
       priorityClassName: {{ . | quote }}
       {{- end }}
-      {{- with .Values.nodeSelector }}
-      nodeSelector: {{- include "gatepass.stringMap" (list .) | nindent 8 }}
-      {{- end }}
+      {{- /* The image exists only for Linux, and AKS and EKS do not taint their Windows nodes. */}}
+      {{- $hasOldLabel := hasKey (.Values.nodeSelector | default dict) "beta.kubernetes.io/os" }}
+      {{- $linux := $hasOldLabel | ternary dict (dict "kubernetes.io/os" "linux") }}
+      nodeSelector: {{- include "gatepass.stringMap" (list $linux .Values.nodeSelector) | nindent 8 }}
       {{- with .Values.tolerations }}
       tolerations: {{- toYaml . | nindent 6 }}
       {{- end }}
