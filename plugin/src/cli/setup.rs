@@ -23,7 +23,7 @@ pub struct SetupArgs {
     #[arg(long, value_name = "URL")]
     pub idp: Option<String>,
     /// Name of the kubelogin context that you use for this cluster today, such as `prod`. That
-    /// context keeps working, and setup adds a second one, such as `prod-gatepass`, with the same
+    /// context keeps working, and setup adds a second one, named after the cluster, with the same
     /// default namespace. If the cluster has no gateway, setup also copies the API server's address
     /// and CA from the old context
     #[arg(long, value_name = "CONTEXT", conflicts_with = "cluster")]
