@@ -32,6 +32,7 @@ COMPONENTS: dict[str, tuple[str, ...]] = {
         "prometheus",
         "registry",
         "signers",
+        "terraform-provider-2",
         "traefik",
     ),
     "platforms": (),

@@ -1,9 +1,10 @@
 //! OpenTofu with Terraform's Kubernetes provider, and kubectl with the same kubeconfig.
 
+use std::path::Path;
 use std::process::Command;
 
 use harness::client::machine::{CommandOutput, Machine};
-use harness::system::paths::opentofu;
+use harness::system::paths::{opentofu, terraform_providers};
 use harness::system::process::write_atomically;
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;
@@ -43,9 +44,28 @@ fn gateway_and_member(group: &'static str) -> (World, Machine) {
     (world, alice)
 }
 
+/// A [`plan`] for each version of the provider, because they merge kubeconfigs differently.
+fn plans(machine: &Machine, provider: &Value, wrapper: &str) -> [Command; 2] {
+    terraform_providers().map(|plugins| plan(machine, &plugins, provider, wrapper))
+}
+
+/// Asserts that each plan works with the user's kubeconfig in `variable`.
+fn assert_plans(machine: &Machine, provider: &Value, wrapper: &str, variable: &str) {
+    for mut plan in plans(machine, provider, wrapper) {
+        plan.env(variable, machine.dir.join("kubeconfig"));
+
+        let output = machine.run(&mut plan).expect_ok().stdout;
+
+        assert!(output.contains("kube-system"), "{output}");
+    }
+}
+
 /// Initializes a configuration that lists the namespaces, and returns the command that plans it
 /// under `wrapper`.
-fn plan(machine: &Machine, provider: &Value, wrapper: &str) -> Command {
+fn plan(machine: &Machine, plugins: &Path, provider: &Value, wrapper: &str) -> Command {
+    let project = tempfile::tempdir_in(&machine.dir)
+        .expect("the test directory is writable")
+        .keep();
     let source = "registry.terraform.io/hashicorp/kubernetes";
     let configuration = json!({
         "terraform": {"required_providers": {"kubernetes": {"source": source}}},
@@ -53,21 +73,18 @@ fn plan(machine: &Machine, provider: &Value, wrapper: &str) -> Command {
         "data": {"kubernetes_all_namespaces": {"all": {}}},
         "output": {"namespaces": {"value": "${data.kubernetes_all_namespaces.all.namespaces}"}},
     });
-    write_atomically(
-        &machine.dir.join("main.tf.json"),
-        &configuration.to_string(),
-    );
+    write_atomically(&project.join("main.tf.json"), &configuration.to_string());
 
     let tofu = |wrapper: &str, args: &[&str]| {
         let mut command = machine.command("env");
         command
-            .current_dir(&machine.dir)
+            .current_dir(&project)
             .args(wrapper.split_whitespace())
             .arg(opentofu().join("bin/tofu"))
             .args(args);
         command
     };
-    let plugins = format!("-plugin-dir={}/plugins", opentofu().display());
+    let plugins = format!("-plugin-dir={}", plugins.display());
     machine.run(&mut tofu("", &["init", &plugins])).expect_ok();
     tofu(wrapper, &["plan", "-no-color"])
 }
@@ -102,7 +119,9 @@ fn exec_block_works_at_gateway_and_api_server() {
             "args": ["get-credential"],
             "env": {"GATEPASS_ISSUER": world.issuer.url},
         }});
-        assert_works(&alice, &mut plan(&alice, &provider, ""), "kube-system");
+        for mut plan in plans(&alice, &provider, "") {
+            assert_works(&alice, &mut plan, "kube-system");
+        }
     }
 }
 
@@ -111,12 +130,13 @@ fn exec_block_works_at_gateway_and_api_server() {
 fn plans_with_lent_access() {
     let (world, alice) = gateway_and_member("tofu-lend");
     grant_admin(&world, "tofu-lend");
-    let mut plan = plan(&alice, &json!({}), "kubectl gatepass lend --read --");
-    plan.env("KUBE_CONFIG_PATH", alice.dir.join("kubeconfig"));
 
-    let output = alice.run(&mut plan).expect_ok().stdout;
-
-    assert!(output.contains("kube-system"), "{output}");
+    assert_plans(
+        &alice,
+        &json!({}),
+        "kubectl gatepass lend --read --",
+        "KUBE_CONFIG_PATH",
+    );
 }
 
 #[test]
@@ -124,12 +144,8 @@ fn plans_with_lent_access() {
 fn plans_with_the_role_from_sudo() {
     let (world, alice) = gateway_and_member("tofu-sudo");
     grant_admin(&world, "gatepass:sudo:terraform");
-    let mut plan = plan(&alice, &json!({}), SUDO);
-    plan.env("KUBE_CONFIG_PATHS", alice.dir.join("kubeconfig"));
 
-    let output = alice.run(&mut plan).expect_ok().stdout;
-
-    assert!(output.contains("kube-system"), "{output}");
+    assert_plans(&alice, &json!({}), SUDO, "KUBE_CONFIG_PATHS");
 }
 
 #[test]
@@ -142,12 +158,8 @@ fn exec_block_gets_the_role_from_sudo() {
         "command": "kubectl-gatepass",
         "args": ["get-credential", "--issuer", world.issuer.url, "--gateway"],
     }});
-    let mut plan = plan(&alice, &provider, SUDO);
-    plan.env("KUBE_CONFIG_PATH", alice.dir.join("kubeconfig"));
 
-    let output = alice.run(&mut plan).expect_ok().stdout;
-
-    assert!(output.contains("kube-system"), "{output}");
+    assert_plans(&alice, &provider, SUDO, "KUBE_CONFIG_PATH");
 }
 
 /// The API server stands for another cluster, and would refuse the role's token.
@@ -166,12 +178,8 @@ fn provider_for_another_server_keeps_its_own_token() {
         "cluster_ca_certificate": cluster.ca,
         "token": token.trim(),
     });
-    let mut plan = plan(&alice, &provider, SUDO);
-    plan.env("KUBE_CONFIG_PATH", alice.dir.join("kubeconfig"));
 
-    let output = alice.run(&mut plan).expect_ok().stdout;
-
-    assert!(output.contains("kube-system"), "{output}");
+    assert_plans(&alice, &provider, SUDO, "KUBE_CONFIG_PATH");
 }
 
 #[test]

@@ -88,6 +88,11 @@ pub fn opentofu() -> PathBuf {
     extended_dependency("opentofu")
 }
 
+/// The plugin directories with versions 2 and 3 of Terraform's Kubernetes provider.
+pub fn terraform_providers() -> [PathBuf; 2] {
+    ["terraform-provider-2/plugins", "opentofu/plugins"].map(extended_dependency)
+}
+
 /// One of age's programs.
 pub fn age(program: &str) -> PathBuf {
     extended_dependency("age").join(program)
