@@ -1,4 +1,4 @@
-"""Tests of the installer, the test runner and .ci/run. Each works in a copy of them, without a network."""
+"""Tests of the installer, the test runner, .ci/run and `make image`. Each works in a copy, without a network."""
 
 from __future__ import annotations
 
@@ -54,6 +54,43 @@ class Prerequisites(Checkout):
         for phrase in ("dnf install gcc", "dnf install python3", "found rustc 1.63"):
             self.assertIn(phrase, output)
         self.assertNotIn("needs curl", output)
+
+
+class Image(Checkout):
+    def setUp(self) -> None:
+        super().setUp()
+        shutil.copytree(ROOT / "deploy", self.root / "deploy")
+        for name in (".cargo", "Cargo.lock", "LICENSE", "Makefile", "issuer", "plugin"):
+            (self.root / name).write_text(name)
+        for name in ("bash", "cp", "cut", "install", "mkdir", "rm", "sort", "touch"):
+            (self.bin / name).symlink_to(str(shutil.which(name)))
+
+        for name, script in {"cargo": "", "python3": "", "rustc": "echo rustc 9.0.0", "podman": 'echo "$@"'}.items():
+            write_program(self.bin / name, script)
+        build = "mkdir target/dist && cd target/dist && touch gatepass-issuer THIRD-PARTY-NOTICES.txt"
+        write_program(self.root / "deploy/release/build", build)
+        write_program(self.root / "deploy/release/static-flags", "")
+
+    def build_on_arm(self, system: str, platform: str, status: int = 0) -> str:
+        write_program(self.bin / "uname", f'[ "$1" = -s ] && echo {system} || echo aarch64')
+        self.environment.update(PLATFORM=platform, CA_BUNDLE="LICENSE")
+        return self.execute(status, "deploy/release/image")
+
+    def test_linux_compiles_for_its_own_architecture(self) -> None:
+        output = self.build_on_arm("Linux", "")
+        self.assertIn("--file deploy/Containerfile", output)
+        self.assertTrue(output.endswith("linux/arm64\n"), output)
+
+    def test_other_platform_compiles_in_the_image_of_the_release_workflow(self) -> None:
+        image = re.findall(r"'(rust:.*?)'", (ROOT / ".github/workflows/release.yml").read_text())[0]
+        for system, platform in (("Darwin", "linux/arm64"), ("Linux", "linux/amd64")):
+            output = self.build_on_arm(system, platform)
+            self.assertRegex(output, f"--platform {platform} .* --file target/image/Containerfile")
+            self.assertIn(f"/{image} AS", (self.root / "target/image/Containerfile").read_text())
+
+    def test_refuses_anything_but_one_linux_platform(self) -> None:
+        for platform in ("amd64", "darwin/arm64", "linux/amd64,linux/arm64"):
+            self.assertIn("name one Linux platform", self.build_on_arm("Linux", platform, 1))
 
 
 class Setup(Checkout):

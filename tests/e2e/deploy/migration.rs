@@ -298,6 +298,12 @@ fn all_flags_keep_identities_and_refusals() {
         ("distributed", DistributedGroups),
     ]);
     migration.assert_documented_outsider_is_refused();
+
+    let idp = &migration.idp;
+    let example = Rendered::new(&guide::complete_example(&idp.issuer, &idp.ca)).config();
+    migration
+        .issuer
+        .edit(|config| assert_eq!(config["authentication"], example["authentication"]));
 }
 
 #[test]

@@ -183,7 +183,8 @@ fn trial_logs_in_and_removes_itself() {
     alice.install_browser(&keycloak);
     // If this fails, another program has the default port already.
     let _health_port = TcpListener::bind("127.0.0.1:8081");
-    let start = start_command(&keycloak.issuer) + " --idp-ca idp-ca.crt";
+    let with_group_path = |command: String| command.replace("--group dev", "--group /dev");
+    let start = with_group_path(start_command(&keycloak.issuer)) + " --idp-ca idp-ca.crt";
 
     let output = alice.is_refused(&start.replace("--client-id gatepass", "--client-id gatepas"));
     assert!(output.contains("FAILED   login with client ID"), "{output}");
@@ -203,8 +204,8 @@ fn trial_logs_in_and_removes_itself() {
     ));
     for expected in [
         "No resources found",
-        "[dev system:authenticated]",
-        "CN = alice, O = dev, O = gatepass:session:",
+        "[/dev system:authenticated]",
+        "CN = alice, O = /dev, O = gatepass:session:",
     ] {
         assert!(output.contains(expected), "{expected}: {output}");
     }
@@ -213,7 +214,7 @@ fn trial_logs_in_and_removes_itself() {
     watch.wait_for("kube-system");
     cluster.admin_ok(&["create", "namespace", "watched"]);
     watch.wait_for("watched");
-    alice.run(&step("revoke --group"));
+    alice.run(&with_group_path(step("revoke --group")));
     watch.finish();
 
     let url = alice.run("cat gatepass-trial/url");

@@ -120,7 +120,6 @@ pub(super) fn expect_rejected(values: &Value, expected: &str) {
 #[ignore = "chart: needs Helm"]
 fn workload_values_reach_the_pod() {
     let values = json!({
-        "nodeSelector": {"pool": "system"},
         "tolerations": [{"key": "CriticalAddonsOnly", "operator": "Exists"}],
         "affinity": {"nodeAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": []}},
         "priorityClassName": "system-cluster-critical",
@@ -145,12 +144,7 @@ fn workload_values_reach_the_pod() {
     });
     let rendered = Rendered::new(&values);
     let (pod, deployment) = (rendered.pod(), &rendered.get("Deployment")["spec"]);
-    for key in [
-        "nodeSelector",
-        "tolerations",
-        "affinity",
-        "priorityClassName",
-    ] {
+    for key in ["tolerations", "affinity", "priorityClassName"] {
         assert_eq!(pod[key], values[key], "{key}");
     }
     let mut spread = values["topologySpreadConstraints"].clone();
@@ -475,4 +469,50 @@ fn key_rotation_needs_the_gateway_and_a_key_in_the_secret() {
         expect_rejected(&values, "keyRotation needs the gateway");
     }
     expect_rejected(&json!({"keyRotation": {"interval": "366d"}}), "interval");
+}
+
+#[test]
+#[ignore = "chart: needs Helm"]
+fn selects_linux_nodes_unless_the_values_name_a_system() {
+    let selector = |labels: &Value| {
+        Rendered::new(&json!({"nodeSelector": labels})).pod()["nodeSelector"].clone()
+    };
+
+    assert_eq!(selector(&json!({})), json!({"kubernetes.io/os": "linux"}));
+    assert_eq!(
+        selector(&json!({"pool": "system"})),
+        json!({"pool": "system", "kubernetes.io/os": "linux"})
+    );
+    for label in ["kubernetes.io/os", "beta.kubernetes.io/os"] {
+        let labels = json!({label: "other"});
+        assert_eq!(selector(&labels), labels);
+    }
+}
+
+#[test]
+#[ignore = "chart: needs Helm"]
+fn required_claims_are_enforced_or_refused() {
+    let example = &code_blocks("docs/google-github-and-ldap.md", "yaml")[0];
+    let mut values: Value = serde_saphyr::from_str(example).expect("YAML");
+
+    let authentication = Rendered::new(&values).config()["authentication"].take();
+    assert_eq!(
+        authentication["jwt"][0]["claimValidationRules"],
+        json!([{"claim": "hd", "requiredValue": "example.com"}])
+    );
+
+    values["config"] = json!({"authentication": authentication});
+    expect_rejected(&values, "idp.requiredClaims would not be enforced");
+}
+
+#[test]
+#[ignore = "chart: needs Helm"]
+fn values_for_gke_and_aks_reach_the_service() {
+    for example in &code_blocks("docs/gke-and-aks.md", "yaml")[..2] {
+        let values: Value = serde_saphyr::from_str(example).expect("YAML");
+        assert_eq!(
+            Rendered::new(&values).get("Service")["metadata"]["annotations"],
+            values["service"]["annotations"]
+        );
+    }
 }

@@ -5,7 +5,7 @@ use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
-use harness::client::machine::{Machine, kubeconfig};
+use harness::client::machine::{Machine, groups, kubeconfig};
 use harness::idp::Keycloak;
 use harness::issuer::{Issuer, IssuerSetup, client_config};
 use harness::system::clock::Clock;
@@ -353,12 +353,12 @@ fn keycloak_offboarding_closes_watches() {
     let names = ["kc-entitled", "kc-disabled", "kc-demoted"];
     let dir = DIRS.dir("keycloak");
     let cluster = DIRS.shared_cluster();
-    let keycloak = Keycloak::start(&dir.join("idp"), &names);
+    let keycloak = Keycloak::start(&dir.join("idp"), &[&names[..], &["partner"]].concat());
     let setup = IssuerSetup::init(&dir.join("issuer"), "keycloak", &keycloak);
     setup.edit(|config| client_config(config)["flows"] = json!(["browser", "device"]));
     require_renewal(&setup);
     let issuer = setup.for_cluster(cluster).serve();
-    let users = names.map(|name| {
+    let log_in = |name: &str| {
         allow_watches(cluster, name);
         let user = Machine::without_desktop(&dir.join(name), name, &keycloak, None);
         user.trust_issuer(&issuer);
@@ -373,7 +373,14 @@ fn keycloak_offboarding_closes_watches() {
         }
         user.whoami();
         user
-    });
+    };
+    let users = names.map(log_in);
+
+    // It also covers that a subgroup stays apart from a group with the same name.
+    for (user, group) in [(&users[0], "/dev"), (&log_in("partner"), "/partners/dev")] {
+        assert_eq!(groups(&user.whoami()), [group, "system:authenticated"]);
+    }
+
     let [mut entitled_watch, _disabled_watch, _demoted_watch] =
         users.each_ref().map(|user| user.start_kubectl(&WATCH));
     until("the watches are open", || {

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::{CLIENT_ID, Provider};
 use crate::net::http::{Http, free_port};
 use crate::net::pki::TestCa;
-use crate::system::paths::keycloak;
+use crate::system::paths::{keycloak, root};
 use crate::system::process::{ManagedProcess, StopSignal, within, write_atomically};
 
 /// A running Keycloak. Gatepass's client requires PKCE, and its ID tokens are valid for a minute.
@@ -30,8 +30,8 @@ impl Deref for Keycloak {
 }
 
 impl Keycloak {
-    /// Starts Keycloak in `dir`. Each of the `users` is in the group `dev`. The IDs of the users
-    /// and the group are their names.
+    /// Starts Keycloak in `dir`. Each of the `users` is in the group `/dev`, except that a user
+    /// named `partner` is in `/partners/dev`. The IDs of the users and of `/dev` are their names.
     pub fn start(dir: &Path, users: &[&str]) -> Self {
         std::fs::create_dir_all(dir).expect("the test directory is writable");
         let test_ca = TestCa::new("Keycloak");
@@ -130,6 +130,13 @@ impl Keycloak {
     }
 }
 
+/// The mapper follows the manual.
+fn documents_full_paths() -> bool {
+    let page = std::fs::read_to_string(root().join("docs/identity-providers.md"));
+    page.expect("the page exists")
+        .contains("*Full group path* on")
+}
+
 fn realm(users: &[&str]) -> Value {
     let user = |name: &&str| {
         json!({
@@ -139,7 +146,7 @@ fn realm(users: &[&str]) -> Value {
             "email": format!("{name}@example.com"),
             "firstName": name,
             "lastName": name,
-            "groups": ["dev"],
+            "groups": [if *name == "partner" { "/partners/dev" } else { "/dev" }],
             "realmRoles": ["offline_access"],
             "credentials": [{"type": "password", "value": format!("{name}-pw")}],
         })
@@ -148,13 +155,16 @@ fn realm(users: &[&str]) -> Value {
         "name": "groups",
         "protocol": "openid-connect",
         "protocolMapper": "oidc-group-membership-mapper",
-        "config": {"claim.name": "groups", "full.path": "false", "id.token.claim": "true"},
+        "config": {"claim.name": "groups", "full.path": documents_full_paths().to_string(), "id.token.claim": "true"},
     });
     json!({
         "realm": "test",
         "enabled": true,
         "accessTokenLifespan": 60,
-        "groups": [{"id": "dev", "name": "dev"}],
+        "groups": [
+            {"id": "dev", "name": "dev"},
+            {"name": "partners", "subGroups": [{"name": "dev"}]},
+        ],
         "users": users.iter().map(user).collect::<Vec<_>>(),
         "clients": [{
             "clientId": CLIENT_ID,

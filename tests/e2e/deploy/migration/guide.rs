@@ -43,9 +43,6 @@ pub(super) fn values_for_flags(idp: &Idp, flags: &Flags<'_>, extra_scopes: &[&st
 
     for (flag, cells) in table(API_SERVER_TABLE) {
         let flag_value = flags.get(flag.as_str()).copied();
-        if flag_value.is_some() && cells[0] == "claimValidationRules" {
-            return complete_example(&idp.issuer, &idp.ca);
-        }
         let Some(key) = cells[0].strip_prefix("idp.") else {
             continue;
         };
@@ -55,6 +52,10 @@ pub(super) fn values_for_flags(idp: &Idp, flags: &Flags<'_>, extra_scopes: &[&st
             ("--oidc-client-id", ..) => json!(CLIENT_ID),
             ("--oidc-ca-file", ..) => json!(idp.ca),
             ("--oidc-username-prefix", Some("-"), _) => json!(""),
+            ("--oidc-required-claim", Some(pair), _) => {
+                let (claim, value) = pair.split_once('=').expect("a claim and its value");
+                json!({claim: value})
+            }
             (_, Some(value), _) => json!(value),
             (_, None, Some(default)) => yaml(&default.replace("ISSUER-URL", &idp.issuer)),
             (_, None, None) => continue,
@@ -77,10 +78,11 @@ pub(super) fn values_for_entry(mut entry: Value, extra_scopes: &[&str]) -> Value
     json!({"config": {"authentication": {"jwt": [entry]}}})
 }
 
-/// The guide's values for an API server with a required claim.
-fn complete_example(issuer: &str, ca: &str) -> Value {
+/// The guide's values with a complete entry.
+pub(super) fn complete_example(issuer: &str, ca: &str) -> Value {
     let example = code_blocks(PAGE, "yaml")[0]
         .replace("https://idp.example.com", issuer)
+        .replace("YOUR-SCOPES", "email, groups")
         .replace("CA-FILE-CONTENTS", &ca.replace('\n', "\n          "));
     yaml(&example)
 }
