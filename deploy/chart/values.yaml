@@ -86,7 +86,7 @@ gateway:
   bearerTokens: "off"
   streams:
     # Close a user's shells and watches within minutes after the account is disabled at the identity provider. A long outage of the
-    # provider then closes them too. docs/revocation.md lists the providers that ignore a disabled account, such as Authelia.
+    # provider then closes them too. Some providers, such as Authelia, ignore a disabled account. See docs/revocation.md.
     requireRenewal: false
     # How long a stream outlives its session's newest credential, from 30s to 1h.
     renewalGrace: 2m
