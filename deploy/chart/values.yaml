@@ -25,6 +25,8 @@ idp:
   # usernameExpression: "claims.email_verified && claims.email.matches('^[^@]+@example[.]com$') ? claims.email.split('@')[0] : ''"
   # A CEL expression to use instead of groupsClaim and groupsPrefix.
   # groupsExpression: claims.realm_access.roles
+  # Claims that an ID token must have, with exactly these string values, as with the API server's `--oidc-required-claim`.
+  # requiredClaims: {hd: example.com}
   # The HTTP proxy for reaching the identity provider, such as http://proxy.example.com:3128.
   proxy: ""
   # PEM CA certificates to trust for the identity provider. Defaults to the public CAs.
@@ -84,7 +86,7 @@ gateway:
   bearerTokens: "off"
   streams:
     # Close a user's shells and watches within minutes after the account is disabled at the identity provider. A long outage of the
-    # provider then closes them too. See docs/revocation.md.
+    # provider then closes them too. Some providers, such as Authelia, ignore a disabled account. See docs/revocation.md.
     requireRenewal: false
     # How long a stream outlives its session's newest credential, from 30s to 1h.
     renewalGrace: 2m
@@ -129,7 +131,7 @@ replicas: 2
 resources:
   requests: {cpu: 50m, memory: 64Mi}
   limits: {memory: 1Gi}
-# Labels that a node must have to run the pods.
+# Labels that a node must have to run the pods. Unless they name an operating system, the chart adds `kubernetes.io/os: linux`.
 nodeSelector: {}
 # Taints that the pods tolerate.
 tolerations: []
@@ -250,8 +252,8 @@ tls:
   # `tls.secret` if your CA requires one, as Vault does by default.
   issuerRef: {}
   # The PEM CA of the serving certificate, if that CA is private. Users and break-glass kits pin it, so it must keep its key for years.
-  # With cert-manager's defaults, a CA gets a new key after 60 days, which locks every user out. See docs/helm-chart.md. If the Secret's
-  # own ca.crt is long-lived, you can set config.listen.tls.authority to /run/tls/ca.crt instead.
+  # With cert-manager's defaults, a CA gets a new key after 60 days, which locks every user out. A CA that is renewed with the same key
+  # does so too when its first certificate expires, unless users have repeated `setup`. See docs/helm-chart.md.
   ca: ""
 
 # The web dashboard. See docs/dashboard.md. It requires `tls` or `terminatingProxy`, and an additional redirect URI at the identity provider.

@@ -212,6 +212,7 @@ fn offline_problems(
         .chain(webhook.and_then(|webhook| webhook.read_secrets().err()))
         .map(|problem| CheckResult::Failed(problem.to_string()))
         .chain(scope_warnings.into_iter().map(CheckResult::Warning))
+        .chain(check::pasted::check(&config.cluster))
         .chain(rotate::check_schedule(&config.keys))
         .chain(check::keys::check_undone_changes(
             &config.keys.dropped,
@@ -246,11 +247,11 @@ fn run_whois(
     idp: Option<&str>,
 ) -> Result<(), CommandError> {
     let authenticators = Configuration::read_authenticators(config_file)?;
-    let claims = match claims_file {
-        Some(file) => whois::read_claims(file)?,
+    let (claims, scopes) = match claims_file {
+        Some(file) => (whois::read_claims(file)?, Vec::new()),
         None => new_runtime()?.block_on(whois::log_in(&authenticators, idp))?,
     };
-    let (report, outcome) = whois::whois(&authenticators, &claims)?;
+    let (report, outcome) = whois::whois(&authenticators, &claims, &scopes)?;
     write_stdout(report.as_bytes())?;
     Ok(outcome.map_err(WhoisError::from)?)
 }

@@ -6,6 +6,7 @@ mod extra;
 mod gateway;
 pub(crate) mod keys;
 mod kits;
+pub(super) mod pasted;
 mod provider;
 mod proxy;
 pub(super) mod screen;
