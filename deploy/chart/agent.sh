@@ -1,14 +1,16 @@
 #!/bin/sh
 # Keeps ssh-agent running with the PKCS#11 module in $MODULE. HSM sessions can drop, so the script makes a test signature every five
 # seconds and restarts the agent on failure. It never exits, because a container restart would also take the gateway out of service.
-# With the argument `probe`, it signs once, with the key whose fingerprint is $SIGNING_KEY or else the first P-256 key.
+# With the argument `probe`, it signs once, with the key whose fingerprint is $SIGNING_KEY or else the first P-256 key,
+# or else the first P-384 key.
 # With any other argument, it acts as ssh-add's askpass program and prints the PIN.
 case ${1-} in
   '') ;;
   probe)
     # `ssh-add -l` (fingerprints) and `ssh-add -L` (public keys) list keys in the same order, so selecting a key needs no ssh-keygen.
-    line=$(ssh-add -l | grep -n -m 1 "^256 ${SIGNING_KEY:-[^ ]*} .*(ECDSA)$") ||
-      { echo "ssh-agent has no P-256 key${SIGNING_KEY:+ $SIGNING_KEY}. Check the PKCS#11 token and signer.agent.key." >&2; exit 1; }
+    find_key() { ssh-add -l | grep -n -m 1 "^$1 ${SIGNING_KEY:-[^ ]*} .*(ECDSA)$"; }
+    line=$(find_key 256 || find_key 384) ||
+      { echo "ssh-agent has no P-256 or P-384 key${SIGNING_KEY:+ $SIGNING_KEY}. Check the PKCS#11 token and signer.agent.key." >&2; exit 1; }
     exec ssh-add -T /dev/stdin <<END
 $(ssh-add -L | sed -n "${line%%:*}p")
 END

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::signature::{
-    self, ECDSA_P256_SHA256_ASN1, ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair, KeyPair,
-    ParsedPublicKey,
+    self, ECDSA_P256_SHA256_ASN1, ECDSA_P256_SHA256_ASN1_SIGNING, ECDSA_P384_SHA384_ASN1_SIGNING,
+    EcdsaKeyPair, KeyPair, ParsedPublicKey,
 };
 use fakes::{ClientSession, CsrKey, Idp, SigningKey};
 use futures_util::FutureExt;
@@ -214,6 +214,7 @@ fn main() {
     let rsa_key = ParsedPublicKey::new(&signature::RSA_PKCS1_2048_8192_SHA256, rsa.public_key())
         .expect("a key");
     let p256 = EcdsaKeyPair::generate(&ECDSA_P256_SHA256_ASN1_SIGNING).expect("a key");
+    let ca_key = EcdsaKeyPair::generate(&ECDSA_P384_SHA384_ASN1_SIGNING).expect("a key");
     let p256_signature = p256.sign(&random, message).expect("signing");
     let p256_point = p256.public_key().as_ref();
     let rsa_verify = || {
@@ -231,20 +232,20 @@ fn main() {
         (0..rsa_verify_count).for_each(|_| rsa_verify());
         p256_verify();
         p256_verify();
-        std::hint::black_box(p256.sign(&random, message).expect("signing"));
+        std::hint::black_box(ca_key.sign(&random, message).expect("signing"));
     };
 
     let mut candidates = [
         Candidate::new("exchange", || exchange(&cluster, &basic_request)),
         Candidate::new(
-            "its primitives: 1 RSA verify, 2 P-256 verify, 1 P-256 sign",
+            "its primitives: 1 RSA verify, 2 P-256 verify, 1 P-384 sign",
             || run_primitives(1),
         ),
         Candidate::new("exchange with login token", || {
             exchange(&cluster, &login_token_request)
         }),
         Candidate::new(
-            "its primitives: 2 RSA verify, 2 P-256 verify, 1 P-256 sign",
+            "its primitives: 2 RSA verify, 2 P-256 verify, 1 P-384 sign",
             || run_primitives(2),
         ),
         Candidate::new("exchange with three CEL expressions", || {

@@ -3,7 +3,9 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Parser, Subcommand};
+use gatepass_algorithm::KeyAlgorithm;
 use gatepass_api::fleet::{check_label_key, check_label_value};
 use gatepass_recordings::RecordingsCommand;
 use url::Url;
@@ -131,10 +133,20 @@ pub struct RotateArgs {
     /// valid. The serving CA is not replaced.
     #[arg(long)]
     pub emergency: bool,
+    /// Algorithm of the new client CA. Defaults to that of the current one. Finish any upgrade
+    /// first, because 0.4.0 cannot load a P-384 client CA.
+    #[arg(long, value_name = "NAME", value_parser = algorithm_parser())]
+    pub algorithm: Option<KeyAlgorithm>,
     /// How long to wait for the replicas. After that, the command fails and names those that are
     /// behind, and the rotation continues.
     #[arg(long, value_name = "SECONDS", default_value_t = 120)]
     pub timeout: u64,
+}
+
+fn algorithm_parser() -> impl TypedValueParser<Value = KeyAlgorithm> {
+    PossibleValuesParser::new(KeyAlgorithm::ALL.map(KeyAlgorithm::name)).try_map(|name| {
+        KeyAlgorithm::find(|algorithm| algorithm.name() == name).ok_or("unknown algorithm")
+    })
 }
 
 /// Options of `fleet-entry`.
@@ -205,6 +217,15 @@ pub struct InitArgs {
     /// is unreachable.
     #[arg(long)]
     pub strict: bool,
+    /// Algorithm of the generated CAs and certificates. An issuer of release 0.4.0 needs
+    /// `ecdsa-p256`.
+    #[arg(
+        long,
+        value_name = "NAME",
+        value_parser = algorithm_parser(),
+        default_value = KeyAlgorithm::DEFAULT.name()
+    )]
+    pub algorithm: KeyAlgorithm,
     /// The identity provider's OIDC issuer URL, exactly as in the `iss` claim of its tokens.
     #[arg(
         long,

@@ -156,10 +156,11 @@ fn run_check(config_file: &Path, online: bool, clock: Clock) -> Result<(), Comma
     };
     let file = config_file.display();
     let details = format!(
-        "cluster {}, {} identity provider(s)\n{}\nEach user runs this once:\n  {}\n",
+        "cluster {}, {} identity provider(s)\n{}\n{}\nEach user runs this once:\n  {}\n",
         config.cluster.id,
         config.cluster.authenticators.len(),
         rotate::describe(&config.keys, clock()),
+        check::algorithms::describe(&configuration, &config, clock()),
         setup_line(&config.cluster.url, config.cluster.issuer_ca.as_deref())
     );
 

@@ -26,6 +26,7 @@ pub mod kubeconfig;
 pub mod reload;
 pub(crate) mod sections;
 pub mod serving_chain;
+pub(crate) mod serving_key;
 mod values;
 
 pub use build::{RuntimeConfig, ServingValidity, Webhooks};

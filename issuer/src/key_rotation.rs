@@ -6,21 +6,25 @@
 //! an annotation of the Secret. The list of pods determines who must report, because a replica that
 //! is terminating, is not ready or cannot read the Secret may still serve requests.
 
+mod migration;
 mod snapshot;
 
+use std::path::PathBuf;
 use std::time::Duration;
 
+use gatepass_algorithm::KeyAlgorithm;
 use gatepass_core::policy::key_rotation::{Action, IssuerKeySet, Keys, Step};
 use gatepass_core::timestamp::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::Config;
 use kube::api::{Api, ListParams, ResourceExt as _};
 use kube::config::InClusterError;
+use migration::MigrationError;
 use snapshot::Snapshot;
 use tokio::time::{Instant, sleep};
 
 use crate::ca::keys::secret::dropped::DroppedKeysRecord;
-use crate::ca::keys::secret::entries::Entries;
+use crate::ca::keys::secret::entries::{Entries, current_algorithm};
 use crate::ca::keys::secret::last_good::LastGood;
 use crate::ca::keys::secret::{self, SecretError};
 use crate::ca::keys::{GenerateError, generate_key_set};
@@ -60,6 +64,8 @@ pub enum RotationError {
         error_message(.0)
     )]
     Api(#[from] kube::Error),
+    #[error(transparent)]
+    Migration(#[from] MigrationError),
     #[error(transparent)]
     Generate(#[from] GenerateError),
     #[error(transparent)]
@@ -118,6 +124,8 @@ pub(crate) struct Installation {
     secrets: Api<Secret>,
     pods: Api<Pod>,
     record: DroppedKeysRecord,
+    /// This pod's copy of the Secret.
+    directory: PathBuf,
     secret_name: String,
     selector: String,
     own_pod: String,
@@ -140,22 +148,31 @@ impl Installation {
             secrets: Api::default_namespaced(client.clone()),
             pods: Api::default_namespaced(client.clone()),
             record: DroppedKeysRecord::new(client, &secret_name, secret::DIRECTORY.into()),
+            directory: secret::DIRECTORY.into(),
             secret_name,
             selector,
             own_pod,
         })
     }
 
-    /// Starts a rotation, or joins one that has yet to switch keys. Returns the new keys.
+    /// Starts a rotation, or joins one that has yet to switch keys. Returns the new keys. Without
+    /// `algorithm`, a new rotation keeps the current one.
     pub(crate) async fn start(
         &self,
         is_emergency: bool,
+        algorithm: Option<KeyAlgorithm>,
         now: Timestamp,
     ) -> Result<IssuerKeySet, RotationError> {
         for _ in 0..10 {
             let snapshot = self.read().await?;
             snapshot.check_manager()?;
-            let new = generate_key_set(now)?;
+            if let Some(algorithm) = algorithm {
+                self.check_migration(&snapshot.keys, algorithm, is_emergency)
+                    .await?;
+            }
+
+            let algorithm = algorithm.unwrap_or_else(|| self.algorithm(&snapshot));
+            let new = generate_key_set(algorithm, now)?;
             let step = &snapshot.keys.rotation.step;
             let keys = match step {
                 _ if is_emergency => {
@@ -175,6 +192,30 @@ impl Installation {
             }
         }
         Err(RotationError::Conflict)
+    }
+
+    /// The client CA's algorithm. This pod's copy decides while the Secret holds an unusable CA.
+    fn algorithm(&self, snapshot: &Snapshot) -> KeyAlgorithm {
+        let local = Entries::read(&self.directory).unwrap_or_default();
+        current_algorithm(&[&Entries::of(&snapshot.secret), &local])
+    }
+
+    async fn check_migration(
+        &self,
+        keys: &Keys,
+        algorithm: KeyAlgorithm,
+        is_emergency: bool,
+    ) -> Result<(), RotationError> {
+        if !is_emergency {
+            migration::check_running_rotation(keys, algorithm)?;
+        }
+
+        // This leaves only keys that every release loads, so it repairs a premature rollback.
+        let is_way_back = is_emergency && algorithm == KeyAlgorithm::EcdsaP256;
+        if !is_way_back {
+            migration::check_images(&self.replicas().await?, &self.own_pod)?;
+        }
+        Ok(())
     }
 
     /// Records the keys before they are replaced. If this process ends in between, the replicas
@@ -289,7 +330,7 @@ impl Installation {
         let keys = match action {
             Action::Start => {
                 snapshot.check_manager()?;
-                let new = generate_key_set(now)?;
+                let new = generate_key_set(self.algorithm(&snapshot), now)?;
                 let started = snapshot.keys.clone().start(new);
                 started.ok_or(RotationError::Superseded)?
             }
@@ -319,19 +360,7 @@ impl Installation {
             return Ok(());
         }
 
-        let pods = self
-            .pods
-            .list(&ListParams::default().labels(&self.selector))
-            .await?;
-        let mut pods: Vec<_> = pods
-            .iter()
-            .filter(|pod| may_be_running(pod))
-            .map(Pod::name_any)
-            .collect();
-        if !pods.contains(&self.own_pod) {
-            return Err(RotationError::NotListed(self.selector.clone()));
-        }
-
+        let mut pods: Vec<_> = self.replicas().await?.iter().map(Pod::name_any).collect();
         pods.retain(|pod| !snapshot.is_loaded_by(pod));
         if pods.is_empty() {
             return Ok(());
@@ -339,6 +368,18 @@ impl Installation {
 
         let step = step.name();
         Err(RotationError::Waiting { step, pods })
+    }
+
+    /// The pods that may be running, including this one.
+    async fn replicas(&self) -> Result<Vec<Pod>, RotationError> {
+        let parameters = ListParams::default().labels(&self.selector);
+        let mut pods = self.pods.list(&parameters).await?.items;
+        pods.retain(may_be_running);
+
+        if !pods.iter().any(|pod| pod.name_any() == self.own_pod) {
+            return Err(RotationError::NotListed(self.selector.clone()));
+        }
+        Ok(pods)
     }
 
     async fn read(&self) -> Result<Snapshot, RotationError> {

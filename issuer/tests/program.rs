@@ -134,6 +134,21 @@ fn commands_exit_as_documented() {
 }
 
 #[test]
+fn check_names_the_algorithm_that_init_chose() {
+    for (flags, curve) in [(&[][..], "P-384"), (&["--algorithm=ecdsa-p256"], "P-256")] {
+        let dir = tempfile::tempdir().unwrap();
+        let dir = dir.path().to_str().unwrap();
+        run(&[&["init", "--dir", dir], flags].concat());
+
+        let (code, stdout, _) = run(&["check", "--config", &format!("{dir}/issuer.yaml")]);
+        let keys = "client CA, serving CA, webhook CA, webhook certificate, serving certificate";
+        assert!(code == Some(0) && stdout.contains("is valid: "), "{stdout}");
+        assert!(stdout.contains(&format!("{curve}: {keys}\n")), "{stdout}");
+        assert_eq!(stdout.contains("#change-the-algorithm"), curve == "P-256");
+    }
+}
+
+#[test]
 fn check_rejects_a_schedule_that_cannot_run() {
     let dir = tempfile::tempdir().unwrap();
     let config = init(dir.path());

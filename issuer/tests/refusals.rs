@@ -43,7 +43,7 @@ fn malformed_requests() {
     ]);
     let csrs = render([
         csr::Error::BadSignature,
-        csr::Error::NotP256,
+        csr::Error::UnsupportedKey,
         csr::Error::SessionKey,
     ]);
     assert_snapshot!(bodies + &csrs);

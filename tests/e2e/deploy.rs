@@ -1,5 +1,6 @@
 //! The Helm chart, direct mode, release packages and the demo programs.
 
+mod algorithms;
 mod chart;
 mod config_values;
 mod demo;

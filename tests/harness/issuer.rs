@@ -251,6 +251,20 @@ impl IssuerSetup {
         std::fs::read_to_string(self.dir.join("ca.crt")).expect("init wrote ca.crt")
     }
 
+    /// Replaces the client CA with one that has a P-256 key, as in an installation from 0.4.0.
+    pub fn use_p256_client_ca(&self) {
+        let other = self.dir.with_extension("p256");
+        let output = Command::new(binary("gatepass-issuer"))
+            .args(["init", "--algorithm=ecdsa-p256", "--dir"])
+            .arg(&other)
+            .checked_output();
+        assert!(output.status.success(), "{output:?}");
+
+        for name in ["ca.crt", "ca.key"] {
+            std::fs::rename(other.join(name), self.dir.join(name)).expect("init wrote the file");
+        }
+    }
+
     /// Starts `serve` and waits until it is ready.
     pub fn serve(self) -> Issuer {
         self.serve_with_clock(None)
@@ -648,6 +662,13 @@ impl Issuer {
     /// Like `replica`, with a modified configuration.
     pub fn replica_with(&self, name: &str, change: impl FnOnce(&mut Value)) -> Replica {
         self.replica_from_binary(binary("gatepass-issuer"), name, change)
+    }
+
+    /// Restarts with a client CA that the previous release can load. No API server trusts it.
+    pub fn restart_with_p256_client_ca(&mut self) {
+        self.shut_down();
+        self.setup.use_p256_client_ca();
+        self.start_again();
     }
 
     /// Like `replica_with`, with another binary, such as an earlier release.

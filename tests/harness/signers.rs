@@ -230,7 +230,7 @@ impl KeyService for Vault {
 /// A fake AWS, implemented by `signers/aws.py`.
 pub struct Aws {
     server: Server,
-    /// The account's `key`, its `role`, and the `credentials` for that role.
+    /// The account's P-384 `key`, its `p256Key`, its `role`, and the `credentials` for that role.
     pub account: Value,
 }
 

@@ -22,9 +22,9 @@
 //! `Error`, and map the variant to an error code in [`refusal`]. Test it through the real router,
 //! in `issuer/src/routes/tests/`.
 //!
-//! This crate may depend on `gatepass-api`, `gatepass-break-glass`, `gatepass-escape`, and
-//! libraries for parsing, expressions and cryptography. It must not depend on an async runtime, an
-//! HTTP client or server, a Kubernetes client or `age`.
+//! This crate may depend on `gatepass-algorithm`, `gatepass-api`, `gatepass-break-glass`,
+//! `gatepass-escape`, and libraries for parsing, expressions and cryptography. It must not depend
+//! on an async runtime, an HTTP client or server, a Kubernetes client or `age`.
 
 pub mod audit_context;
 pub mod cluster;

@@ -133,7 +133,7 @@ impl Refusal {
             Self::Csr(error) => match error {
                 csr::Error::Malformed(_) => Code::MalformedCsr,
                 csr::Error::BadSignature => Code::BadCsrSignature,
-                csr::Error::NotP256 | csr::Error::SessionKey => Code::WeakKey,
+                csr::Error::UnsupportedKey | csr::Error::SessionKey => Code::WeakKey,
             },
             Self::Mapping(error) => match error {
                 mapping::Error::Forbidden(_) => Code::ForbiddenName,

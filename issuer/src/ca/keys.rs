@@ -5,6 +5,7 @@ pub(crate) mod secret;
 
 use aws_lc_rs::rand;
 use data_encoding::BASE64;
+use gatepass_algorithm::KeyAlgorithm;
 use gatepass_api::path;
 use gatepass_core::policy::key_rotation::{IssuerKeySet, VerifyingKeys};
 use gatepass_core::timestamp::Timestamp;
@@ -60,11 +61,14 @@ pub(crate) fn unique_name(name: &str) -> Result<String, GenerateError> {
 }
 
 /// Generates a client CA and a marker key.
-pub(crate) fn generate_key_set(now: Timestamp) -> Result<IssuerKeySet, GenerateError> {
+pub(crate) fn generate_key_set(
+    algorithm: KeyAlgorithm,
+    now: Timestamp,
+) -> Result<IssuerKeySet, GenerateError> {
     let mut marker_key = Zeroizing::new([0; 32]);
     rand::fill(&mut marker_key[..]).map_err(|_| GenerateError::Random)?;
     // The name must be unique: an API server advertises the client CAs that it trusts by name only.
-    let user_ca = pki::generate_ca(&unique_name("gatepass")?, &[ClientAuth], now)?;
+    let user_ca = pki::generate_ca(algorithm, &unique_name("gatepass")?, &[ClientAuth], now)?;
     Ok(IssuerKeySet {
         ca_key: user_ca.key().serialize_pem(),
         verifying: VerifyingKeys {
@@ -76,22 +80,39 @@ pub(crate) fn generate_key_set(now: Timestamp) -> Result<IssuerKeySet, GenerateE
 
 /// Generates all keys. The files under `apiserver/` are for API servers that call the issuer's
 /// webhooks at `address`, a host with an optional port.
-pub(crate) fn generate(address: &str, now: Timestamp) -> Result<Vec<OutputFile>, GenerateError> {
-    let IssuerKeySet { ca_key, verifying } = generate_key_set(now)?;
-    let serving_ca = pki::generate_ca("gatepass-issuer serving", &[ServerAuth], now)?;
+pub(crate) fn generate(
+    algorithm: KeyAlgorithm,
+    address: &str,
+    now: Timestamp,
+) -> Result<Vec<OutputFile>, GenerateError> {
+    let IssuerKeySet { ca_key, verifying } = generate_key_set(algorithm, now)?;
+    let serving_ca = pki::generate_ca(algorithm, "gatepass-issuer serving", &[ServerAuth], now)?;
 
     // This CA's private key is never stored, so the CA can sign only the two certificates below.
-    let webhook_ca = pki::generate_ca("gatepass-issuer webhooks", &[ServerAuth, ClientAuth], now)?;
+    let webhook_ca = pki::generate_ca(
+        algorithm,
+        "gatepass-issuer webhooks",
+        &[ServerAuth, ClientAuth],
+        now,
+    )?;
     let validity = pki::ten_year_validity(now);
     let hosts = [WEBHOOK_SERVER_NAME, "localhost"];
     let server = pki::issue_certificate(
+        algorithm,
         &webhook_ca,
         WEBHOOK_SERVER_NAME,
         &hosts,
         ServerAuth,
         validity,
     )?;
-    let client = pki::issue_certificate(&webhook_ca, API_SERVER_NAME, &[], ClientAuth, validity)?;
+    let client = pki::issue_certificate(
+        algorithm,
+        &webhook_ca,
+        API_SERVER_NAME,
+        &[],
+        ClientAuth,
+        validity,
+    )?;
 
     let kubeconfig = |path| {
         kubeconfig(

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use gatepass_algorithm::KeyAlgorithm;
 use gatepass_core::flows::exchange::Validity;
 use gatepass_core::timestamp::Timestamp;
 use rcgen::{
@@ -19,6 +20,7 @@ use url::Url;
 use x509_cert::der::pem::{LineEnding, encode_string};
 use x509_cert::time::Time;
 use x509_parser::extensions::GeneralName;
+use x509_parser::pem::Pem;
 use zeroize::Zeroizing;
 
 #[derive(Debug, thiserror::Error)]
@@ -49,6 +51,28 @@ pub(crate) fn extract_certificates(file: &[u8]) -> Option<String> {
     certificates
         .collect::<Option<String>>()
         .filter(|pem| !pem.is_empty())
+}
+
+/// The SubjectPublicKeyInfo of each certificate, in DER.
+pub(crate) fn public_keys(bundle: &str) -> Vec<Vec<u8>> {
+    Pem::iter_from_buffer(bundle.as_bytes())
+        .map_while(Result::ok)
+        .filter_map(|block| Some(block.parse_x509().ok()?.public_key().raw.to_vec()))
+        .collect()
+}
+
+/// The algorithm of the first certificate's key. `None` if the file is malformed, or if Gatepass
+/// generates no such keys.
+pub(crate) fn key_algorithm(file: &str) -> Option<KeyAlgorithm> {
+    let keys = public_keys(&extract_certificates(file.as_bytes())?);
+    KeyAlgorithm::of_public_key(keys.first()?)
+}
+
+pub(crate) fn rcgen_algorithm(algorithm: KeyAlgorithm) -> &'static rcgen::SignatureAlgorithm {
+    match algorithm {
+        KeyAlgorithm::EcdsaP256 => &rcgen::PKCS_ECDSA_P256_SHA256,
+        KeyAlgorithm::EcdsaP384 => &rcgen::PKCS_ECDSA_P384_SHA384,
+    }
 }
 
 pub(crate) fn validity(certificate: &x509_cert::Certificate) -> Validity {
@@ -90,11 +114,12 @@ pub(crate) fn extract_with_key_headers(file: &[u8]) -> Option<String> {
 
 /// Generates a CA that is valid for ten years and cannot sign intermediate CAs.
 pub(crate) fn generate_ca(
+    algorithm: KeyAlgorithm,
     name: &str,
     usages: &[ExtendedKeyUsagePurpose],
     now: Timestamp,
 ) -> Result<CertifiedIssuer<'static, KeyPair>, rcgen::Error> {
-    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
+    let key = KeyPair::generate_for(rcgen_algorithm(algorithm))?;
     self_signed_ca(key, name, usages, now)
 }
 
@@ -115,6 +140,7 @@ pub(crate) fn self_signed_ca<K: SigningKey>(
 
 /// Issues a certificate for a new key. `validity` is `(notBefore, notAfter)`.
 pub(crate) fn issue_certificate(
+    algorithm: KeyAlgorithm,
     ca: &Issuer<'_, KeyPair>,
     name: &str,
     hosts: &[&str],
@@ -127,7 +153,7 @@ pub(crate) fn issue_certificate(
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = vec![usage];
     params.use_authority_key_identifier_extension = true;
-    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
+    let key = KeyPair::generate_for(rcgen_algorithm(algorithm))?;
     Ok(PemPair {
         certificate: params.signed_by(&key, ca)?.pem().into(),
         key: key.serialize_pem().into(),
@@ -136,7 +162,12 @@ pub(crate) fn issue_certificate(
 
 /// Issues a serving certificate for the host of `url` and for localhost, with the same validity
 /// period as the CA. `ca` and `key` are PEM.
-pub(crate) fn serving_certificate(ca: &str, key: &str, url: &Url) -> Result<PemPair, ServingError> {
+pub(crate) fn serving_certificate(
+    algorithm: KeyAlgorithm,
+    ca: &str,
+    key: &str,
+    url: &Url,
+) -> Result<PemPair, ServingError> {
     let key = KeyPair::from_pem(key)?;
     let (_, pem) =
         x509_parser::pem::parse_x509_pem(ca.as_bytes()).map_err(|_| ServingError::InvalidCa)?;
@@ -155,6 +186,7 @@ pub(crate) fn serving_certificate(ca: &str, key: &str, url: &Url) -> Result<PemP
     let hosts = [host, "localhost", "127.0.0.1", "::1"];
     let usage = ExtendedKeyUsagePurpose::ServerAuth;
     Ok(issue_certificate(
+        algorithm,
         &ca,
         "gatepass-issuer",
         &hosts,
@@ -205,10 +237,15 @@ mod tests {
     #[test]
     fn extracts_certificates_from_untidy_files() {
         let pem = |name| {
-            generate_ca(name, &[], Timestamp::from_unix(1_790_000_000))
-                .unwrap()
-                .pem()
-                .replace("\r\n", "\n")
+            generate_ca(
+                KeyAlgorithm::DEFAULT,
+                name,
+                &[],
+                Timestamp::from_unix(1_790_000_000),
+            )
+            .unwrap()
+            .pem()
+            .replace("\r\n", "\n")
         };
         let (first, second) = (pem("one"), pem("two"));
         let both = format!("{first}{second}");
@@ -263,7 +300,13 @@ mod tests {
     #[test]
     fn issues_serving_certificate_for_url_host() {
         let usage = ExtendedKeyUsagePurpose::ServerAuth;
-        let ca = generate_ca("a", &[usage], Timestamp::from_unix(1_790_000_000)).unwrap();
+        let ca = generate_ca(
+            KeyAlgorithm::DEFAULT,
+            "a",
+            &[usage],
+            Timestamp::from_unix(1_790_000_000),
+        )
+        .unwrap();
         let key = ca.key().serialize_pem();
         for (url, expected) in [
             ("https://gatepass.test:8443", "DNSName(\"gatepass.test\")"),
@@ -272,7 +315,13 @@ mod tests {
                 "IPAddress([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 2])",
             ),
         ] {
-            let issued = serving_certificate(&ca.pem(), &key, &Url::parse(url).unwrap()).unwrap();
+            let issued = serving_certificate(
+                KeyAlgorithm::DEFAULT,
+                &ca.pem(),
+                &key,
+                &Url::parse(url).unwrap(),
+            )
+            .unwrap();
             let (_, pem) = x509_parser::pem::parse_x509_pem(issued.certificate.as_bytes()).unwrap();
             let issued = pem.parse_x509().unwrap();
             let (_, ca) = x509_parser::parse_x509_certificate(ca.der()).unwrap();

@@ -133,6 +133,7 @@ where
 #[cfg(test)]
 mod tests {
     use data_encoding::BASE64;
+    use gatepass_algorithm::KeyAlgorithm;
     use gatepass_core::timestamp::Timestamp;
     use serde_json::json;
     use tempfile::NamedTempFile;
@@ -181,7 +182,13 @@ mod tests {
 
     /// Writes a new CA's certificate and private key to the file, and returns the certificate.
     fn write_ca(file: &NamedTempFile) -> String {
-        let ca = pki::generate_ca("serving", &[], Timestamp::from_unix(1_790_000_000)).unwrap();
+        let ca = pki::generate_ca(
+            KeyAlgorithm::DEFAULT,
+            "serving",
+            &[],
+            Timestamp::from_unix(1_790_000_000),
+        )
+        .unwrap();
         std::fs::write(file, ca.pem() + &ca.key().serialize_pem()).unwrap();
         ca.pem()
     }

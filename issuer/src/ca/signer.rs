@@ -16,9 +16,10 @@ use std::sync::Arc;
 pub use agent::Agent;
 pub use aws::Aws;
 use aws_lc_rs::rand::SystemRandom;
-use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair, KeyPair as _};
+use aws_lc_rs::signature::{EcdsaKeyPair, KeyPair as _};
 pub use ca_certificate::{CaCertificate, LoadError};
 use data_encoding::BASE64URL_NOPAD;
+use gatepass_algorithm::KeyAlgorithm;
 use gatepass_core::flows::credential::CredentialIds;
 use gatepass_core::flows::exchange::ApprovedCertificate;
 use gatepass_core::refusal::Refusal;
@@ -37,7 +38,7 @@ pub struct Signer {
     key: CaKey,
 }
 
-/// The location of the CA's P-256 key.
+/// The location of the CA's key.
 enum CaKey {
     File(EcdsaKeyPair),
     Service(Arc<dyn KeyService>),
@@ -82,7 +83,7 @@ impl Signer {
         Ok(draft.finish(&signature)?)
     }
 
-    /// Signs `message` with ECDSA and SHA-256, and returns the signature in DER.
+    /// Signs `message` with the CA's algorithm, and returns the signature in DER.
     pub(crate) async fn sign_message(&self, message: &[u8]) -> Result<Vec<u8>, Refusal> {
         match &self.key {
             CaKey::File(key) => match key.sign(&SystemRandom::new(), message) {
@@ -109,15 +110,16 @@ impl fmt::Debug for Signer {
 }
 
 fn parse_key_pair(pem: &str) -> Result<EcdsaKeyPair, LoadError> {
-    let algorithm = &ECDSA_P256_SHA256_ASN1_SIGNING;
-    match PrivateKeyDer::from_pem_slice(pem.as_bytes()).map_err(|_| LoadError::Key)? {
-        PrivateKeyDer::Pkcs8(der) => EcdsaKeyPair::from_pkcs8(algorithm, der.secret_pkcs8_der()),
-        PrivateKeyDer::Sec1(der) => {
-            EcdsaKeyPair::from_private_key_der(algorithm, der.secret_sec1_der())
-        }
-        _ => return Err(LoadError::Key),
-    }
-    .map_err(|_| LoadError::Key)
+    let key = PrivateKeyDer::from_pem_slice(pem.as_bytes()).map_err(|_| LoadError::Key)?;
+
+    // This reads both PKCS#8 and SEC 1.
+    let parse_as = |algorithm: KeyAlgorithm| {
+        EcdsaKeyPair::from_private_key_der(algorithm.der_signing(), key.secret_der()).ok()
+    };
+    KeyAlgorithm::ALL
+        .into_iter()
+        .find_map(parse_as)
+        .ok_or(LoadError::Key)
 }
 
 /// An internal failure while signing a valid request.

@@ -1,6 +1,7 @@
 //! The `check --online` command: probes the services that logins and kubectl depend on, and reports
 //! what would fail.
 
+pub(super) mod algorithms;
 mod direct;
 mod extra;
 pub(crate) mod keys;

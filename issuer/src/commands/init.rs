@@ -124,7 +124,8 @@ fn write_configuration(
     let config = template::render(options, &discovered);
     directory.write(&OutputFile::public(UNFINISHED_CONFIG, config))?;
 
-    let mut outputs = keys::generate(&discovered.addresses.webhook_host_port(), now)?;
+    let webhook_address = discovered.addresses.webhook_host_port();
+    let mut outputs = keys::generate(options.algorithm, &webhook_address, now)?;
     let api_server_ca = (discovered.api_server).and_then(|server| server.certificate_authority);
     outputs.extend(api_server_ca.map(|ca| OutputFile::public(API_SERVER_CA, ca)));
     outputs.extend(apiserver::files(options, cluster));

@@ -7,6 +7,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use gatepass_algorithm::KeyAlgorithm;
 use gatepass_core::timestamp::Timestamp;
 use gatepass_text::Reader;
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
@@ -37,8 +38,10 @@ pub(super) async fn create(
     // Repeat until nothing is missing, because `append_to_files` appends nothing if another replica
     // has changed the Secret in the meantime.
     loop {
-        let mut missing = new_pod_ca(&configuration, now)?;
-        missing.extend(new_signer_ca(&configuration, now).await?);
+        let signer_ca = new_signer_ca(&configuration, now).await?;
+        let signer_pem = signer_ca.as_ref().map(|(_, pem)| pem.as_str());
+        let mut missing = new_pod_ca(&configuration, signer_pem, now)?;
+        missing.extend(signer_ca);
         if missing.is_empty() {
             break;
         }
@@ -111,9 +114,11 @@ async fn new_signer_ca(
 }
 
 /// Returns the paths and contents of a new CA for pod certificates, if one is configured and
-/// neither of its files exists.
+/// neither of its files exists. It has the client CA's algorithm, so that every release that loads
+/// one also loads the other. `new_client_ca` is a client CA that has yet to be written.
 fn new_pod_ca(
     configuration: &Configuration,
+    new_client_ca: Option<&str>,
     now: Timestamp,
 ) -> Result<Vec<(PathBuf, String)>, BoxError> {
     let Some(files) = &configuration.pod_certificates else {
@@ -126,7 +131,14 @@ fn new_pod_ca(
         return Ok(Vec::new());
     }
 
+    let algorithm = match new_client_ca {
+        Some(pem) => pki::key_algorithm(pem),
+        None => configuration
+            .signer
+            .read_algorithm(configuration.directory()),
+    };
     let ca = pki::generate_ca(
+        algorithm.unwrap_or(KeyAlgorithm::DEFAULT),
         &unique_name("gatepass-services")?,
         &[ServerAuth, ClientAuth],
         now,
@@ -156,6 +168,7 @@ fn append(path: &Path, text: &str) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::routes::tests::{NOW, TestIssuer};
 
     #[test]
     fn leaves_utf16_file_unchanged() {
@@ -166,5 +179,31 @@ mod tests {
         let error = append(file.path(), "certificate").unwrap_err();
         assert!(error.to_string().contains("a UTF-16 file"), "{error}");
         assert_eq!(fs::read(&file).unwrap(), utf16);
+    }
+
+    #[tokio::test]
+    async fn pod_ca_has_the_algorithm_of_the_client_ca() {
+        let issuer = TestIssuer::new();
+        let file = issuer.config_path();
+        append(
+            &file,
+            "podCertificates: {certificate: pods.crt, key: pods.key}\n",
+        )
+        .unwrap();
+        let configuration = Configuration::read_without_files(&file).unwrap();
+        let pod_algorithm = |new_client_ca: Option<&str>| {
+            let files = new_pod_ca(&configuration, new_client_ca, NOW).unwrap();
+            pki::key_algorithm(&files[0].1).unwrap()
+        };
+
+        for algorithm in KeyAlgorithm::ALL {
+            let client_ca = pki::generate_ca(algorithm, "users", &[], NOW)
+                .unwrap()
+                .pem();
+            assert_eq!(pod_algorithm(Some(&client_ca)), algorithm);
+
+            fs::write(file.with_file_name("ca.crt"), client_ca).unwrap();
+            assert_eq!(pod_algorithm(None), algorithm);
+        }
     }
 }

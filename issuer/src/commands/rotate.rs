@@ -25,7 +25,9 @@ pub(super) async fn rotate(args: &RotateArgs, now: Timestamp) -> Result<(), Comm
         .rotatable_keys()
         .map_err(RotationError::from)?;
     let installation = Installation::of_this_pod()?;
-    let new = installation.start(args.emergency, now).await?;
+    let new = installation
+        .start(args.emergency, args.algorithm, now)
+        .await?;
     if args.emergency {
         write_stdout(EMERGENCY_NOTICE.as_bytes())?;
     }

@@ -30,6 +30,7 @@ use super::sections::recording::Recording;
 use super::sections::sudo::build_roles;
 use super::sections::web::Web;
 use super::serving_chain::ServingChain;
+use super::serving_key::serving_key_pair;
 use super::values::File;
 use super::{ConfigError, InvalidSetting, at_key};
 use crate::ca::keys::secret::entries;
@@ -103,7 +104,7 @@ impl RuntimeConfig {
             webhooks,
         } = KeyMaterial::load(config, signer.ca(), now)?;
         let (other_ca_names, other_ca_keys): (Vec<_>, Vec<_>) = other_cas.into_iter().unzip();
-        let key_pair = serving_key_pair(&config.listen.tls, &config.cluster.url)?;
+        let key_pair = serving_key_pair(&config.listen, &config.cluster.url)?;
 
         check_settings(config)?;
         let mut cluster = build_cluster(config, &keys, hmac_keys, &key_pair, now)?;
@@ -214,7 +215,7 @@ pub(super) fn check_serving_keys(
     config: &Configuration,
     now: Timestamp,
 ) -> Result<(), InvalidSetting> {
-    let key_pair = serving_key_pair(&config.listen.tls, &config.cluster.url)?;
+    let key_pair = serving_key_pair(&config.listen, &config.cluster.url)?;
     extract_certificates("listen.tls.authority", config.listen.tls.authority.as_ref())?;
     load_listener(config, &key_pair, ClientAuthMode::Disabled, now).map(drop)
 }
@@ -378,26 +379,6 @@ fn extract_certificates(
         .map(|certificate| certificate.to_pem(LineEnding::LF))
         .collect();
     pem.map(Some).map_err(at_key(field_path))
-}
-
-/// Returns the serving certificate for users' clients: the configured one, or a new one signed by
-/// `authority`.
-fn serving_key_pair(tls: &file::ListenTls, url: &str) -> Result<PemPair, InvalidSetting> {
-    let key = &tls.key.text;
-    if let Some(certificate) = &tls.certificate {
-        let (certificate, key) = (certificate.text.clone(), key.clone());
-        return Ok(PemPair { certificate, key });
-    }
-    let authority = tls.authority.as_ref();
-    let authority = authority.ok_or_else(|| {
-        InvalidSetting::new(
-            "listen.tls",
-            "set `certificate`, or set `authority` to have the issuer generate the serving \
-             certificate",
-        )
-    })?;
-    let url = Url::parse(url).map_err(at_key("cluster.url"))?;
-    pki::serving_certificate(&authority.text, key, &url).map_err(at_key("listen.tls"))
 }
 
 /// Returns a name that the serving certificate is valid for, preferably the host of `url`. Behind a

@@ -8,6 +8,7 @@ mod providers;
 mod proxies;
 mod schema;
 mod serving_chain;
+mod serving_key;
 mod settings;
 
 use std::os::unix::fs::PermissionsExt as _;

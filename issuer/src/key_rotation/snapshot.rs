@@ -1,7 +1,8 @@
 //! How a rotation is stored in the Secret.
 //!
-//! The signing keys stay in the entries that every release reads, so a rollback works at any step.
-//! The chart renders no entry, so Helm and Argo CD change none.
+//! The signing keys stay in the entries that every release reads, so a rollback works at any step,
+//! if that release supports their algorithm. The chart renders no entry, so Helm and Argo CD change
+//! none.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,7 @@
 //! Replicas with real configurations, and a fake API server that stores the Secret and the pods.
 
+mod algorithms;
+
 use gatepass_core::cluster::TrustedKeys;
 use serde_json::{Value, json};
 
@@ -68,6 +70,7 @@ impl Fixture {
                 "keys",
                 self.directory.path().into(),
             ),
+            directory: self.directory.path().into(),
             secret_name: "keys".into(),
             selector: "app=gatepass".into(),
             own_pod: name.into(),
@@ -106,7 +109,7 @@ impl Fixture {
 #[tokio::test(start_paused = true)]
 async fn every_step_waits_for_and_names_a_lagging_replica() {
     let fixture = Fixture::new("");
-    let new = fixture.pod("a").start(false, NOW).await.unwrap();
+    let new = fixture.pod("a").start(false, None, NOW).await.unwrap();
     for step in ["trust", "sign", "remove"] {
         if step == "remove" {
             let done = fixture.pod("a").wait_for(&new, Duration::ZERO).await;
@@ -136,7 +139,7 @@ async fn every_step_waits_for_and_names_a_lagging_replica() {
 #[tokio::test]
 async fn command_does_not_succeed_before_the_keys_switch() {
     let fixture = Fixture::new("");
-    let new = fixture.pod("a").start(false, NOW).await.unwrap();
+    let new = fixture.pod("a").start(false, None, NOW).await.unwrap();
     for pod in ["a", "b"] {
         fixture
             .pod(pod)
@@ -154,7 +157,7 @@ async fn waits_only_for_pods_that_may_be_running() {
     fixture.add_pod("unschedulable", Value::Null, "Pending");
     fixture.add_pod("evicted", json!("node"), "Failed");
     fixture.add_pod("starting", json!("node"), "Pending");
-    fixture.pod("a").start(false, NOW).await.unwrap();
+    fixture.pod("a").start(false, None, NOW).await.unwrap();
     let error = fixture.run(&["a", "b"], NOW).await.unwrap_err();
     assert!(error.contains("loaded: starting. "), "{error}");
     fixture.api_server.state().delete("starting");
@@ -170,7 +173,7 @@ async fn selector_that_matches_no_pod_confirms_nothing() {
         .state()
         .objects
         .retain(|name, _| name == "keys");
-    fixture.pod("a").start(false, NOW).await.unwrap();
+    fixture.pod("a").start(false, None, NOW).await.unwrap();
     assert!(
         fixture
             .run(&["a"], NOW)
@@ -184,7 +187,7 @@ async fn selector_that_matches_no_pod_confirms_nothing() {
 #[tokio::test]
 async fn replica_that_is_behind_neither_reports_nor_advances() {
     let fixture = Fixture::new("");
-    fixture.pod("a").start(false, NOW).await.unwrap();
+    fixture.pod("a").start(false, None, NOW).await.unwrap();
     let stale = fixture.load();
     fixture.run(&["a", "b"], NOW).await.unwrap();
     for _ in 0..2 {
@@ -202,10 +205,10 @@ async fn replica_that_is_behind_neither_reports_nor_advances() {
 #[tokio::test]
 async fn report_is_void_after_the_keys_change() {
     let fixture = Fixture::new("");
-    fixture.pod("a").start(false, NOW).await.unwrap();
+    fixture.pod("a").start(false, None, NOW).await.unwrap();
     fixture.run(&["b"], NOW).await.unwrap_err();
     let metadata = fixture.api_server.state().objects["keys"]["metadata"].clone();
-    fixture.pod("a").start(true, NOW).await.unwrap();
+    fixture.pod("a").start(true, None, NOW).await.unwrap();
     let mut secret = fixture.api_server.state().objects["keys"].clone();
     secret["metadata"] = metadata;
     fixture.api_server.state().insert("keys", secret);
@@ -264,12 +267,12 @@ async fn schedule_rotates_once() {
 async fn second_command_joins_until_the_keys_have_switched() {
     let fixture = Fixture::new("");
     fixture.api_server.state().conflicts = 2;
-    let new = fixture.pod("a").start(false, NOW).await.unwrap();
+    let new = fixture.pod("a").start(false, None, NOW).await.unwrap();
     for _ in ["trust", "sign"] {
-        assert!(fixture.pod("b").start(false, NOW).await.unwrap() == new);
+        assert!(fixture.pod("b").start(false, None, NOW).await.unwrap() == new);
         fixture.run(&["a", "b"], NOW).await.unwrap();
     }
-    let result = fixture.pod("b").start(false, NOW).await;
+    let result = fixture.pod("b").start(false, None, NOW).await;
     assert!(matches!(result, Err(RotationError::InProgress("overlap"))));
 }
 
@@ -277,12 +280,12 @@ async fn second_command_joins_until_the_keys_have_switched() {
 async fn emergency_keeps_no_key_and_waits_for_every_replica() {
     let fixture = Fixture::new("");
     let old = fixture.keys();
-    let second = generate_key_set(NOW).unwrap();
+    let second = generate_key_set(KeyAlgorithm::DEFAULT, NOW).unwrap();
     let started = old.clone().start(second.clone()).unwrap();
     fixture.store(&(0..4).fold(started, |keys, _| keys.advance(NOW)));
-    let third = fixture.pod("a").start(false, NOW).await.unwrap();
+    let third = fixture.pod("a").start(false, None, NOW).await.unwrap();
 
-    let new = fixture.pod("a").start(true, NOW).await.unwrap();
+    let new = fixture.pod("a").start(true, None, NOW).await.unwrap();
     let keys = fixture.keys();
     for IssuerKeySet { verifying, .. } in [&old.signing, &second, &third] {
         assert!(keys.signing.verifying.ca_certificate != verifying.ca_certificate);
@@ -311,11 +314,14 @@ async fn emergency_keeps_no_key_and_waits_for_every_replica() {
 async fn emergency_records_every_key_before_replacing_it() {
     let fixture = Fixture::new("");
     let first = fixture.keys();
-    let second = generate_key_set(NOW).unwrap();
+    let second = generate_key_set(KeyAlgorithm::DEFAULT, NOW).unwrap();
     let started = first.clone().start(second.clone()).unwrap();
     fixture.store(&(0..4).fold(started, |keys, _| keys.advance(NOW)));
-    let third = fixture.pod("a").start(false, NOW).await.unwrap();
-    let only_in_pod = generate_key_set(NOW).unwrap().verifying.marker_key;
+    let third = fixture.pod("a").start(false, None, NOW).await.unwrap();
+    let only_in_pod = generate_key_set(KeyAlgorithm::DEFAULT, NOW)
+        .unwrap()
+        .verifying
+        .marker_key;
     std::fs::write(fixture.directory.path().join("marker.key"), &only_in_pod).unwrap();
     let only_saved = data_encoding::BASE64.encode(&[7; 32]);
     let mut saved = Entries::default();
@@ -326,7 +332,7 @@ async fn emergency_records_every_key_before_replacing_it() {
         .insert("keys-last-good", json!({"data": saved.0}));
     fixture.api_server.take_requests();
 
-    let new = fixture.pod("a").start(true, NOW).await.unwrap();
+    let new = fixture.pod("a").start(true, None, NOW).await.unwrap();
     assert_eq!(
         fixture.api_server.take_requests(),
         [
@@ -359,7 +365,7 @@ async fn emergency_replaces_keys_that_it_cannot_record_yet() {
         .state()
         .failures
         .insert("keys-dropped", 403);
-    let new = fixture.pod("a").start(true, NOW).await.unwrap();
+    let new = fixture.pod("a").start(true, None, NOW).await.unwrap();
     assert!(fixture.keys().signing == new);
     fixture.run(&["a", "b"], NOW).await.unwrap();
     let result = fixture.pod("a").finish(&new, true, Duration::ZERO).await;
@@ -379,7 +385,7 @@ async fn emergency_replaces_keys_that_it_cannot_record_yet() {
 async fn configuration_that_names_a_dropped_key_is_rejected() {
     let fixture = Fixture::new("");
     let stolen = fixture.keys().signing.verifying;
-    fixture.pod("a").start(true, NOW).await.unwrap();
+    fixture.pod("a").start(true, None, NOW).await.unwrap();
     fixture.load();
     let current = fixture.keys().signing.verifying;
     let load = |name: &str, text: &str| {
@@ -403,7 +409,7 @@ async fn configuration_that_names_a_dropped_key_is_rejected() {
 async fn rotation_that_trusts_a_dropped_key_is_rejected() {
     let fixture = Fixture::new("");
     let stolen = fixture.keys().signing;
-    fixture.pod("a").start(true, NOW).await.unwrap();
+    fixture.pod("a").start(true, None, NOW).await.unwrap();
     fixture.run(&["a", "b"], NOW).await.unwrap();
 
     let mut configuration = Configuration::read(&fixture.issuer.config_path()).unwrap();
@@ -456,7 +462,7 @@ async fn refuses_keys_that_another_tool_writes() {
             fixture.run(&["a"], NOW.add_seconds(DAY)).await.err(),
             fixture
                 .pod("a")
-                .start(true, NOW)
+                .start(true, None, NOW)
                 .await
                 .err()
                 .map(|error| error.to_string()),
@@ -476,7 +482,7 @@ async fn refuses_keys_that_another_tool_writes() {
 #[tokio::test]
 async fn unsupported_configuration_is_refused_and_trusts_no_other_key() {
     let fixture = Fixture::new("");
-    let new = generate_key_set(NOW).unwrap();
+    let new = generate_key_set(KeyAlgorithm::DEFAULT, NOW).unwrap();
     let keys = fixture.keys().start(new).unwrap();
     let outcome = |keys: &Keys, change: &dyn Fn(&mut Configuration)| {
         let loaded = fixture.issuer.load_keys(keys, change);

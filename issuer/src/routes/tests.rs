@@ -24,6 +24,7 @@ use axum::body::Body;
 use axum::http::{Request, StatusCode};
 use axum::response::Response;
 use fakes::{ClientSession, CsrKey, Idp};
+use gatepass_algorithm::KeyAlgorithm;
 use gatepass_api::revocation::Revocation;
 use gatepass_core::policy::key_rotation::{self, Keys, Rotation, VerifyingKeys};
 use gatepass_core::policy::revocation::RevocationCache;
@@ -206,9 +207,9 @@ impl TestIssuer {
         }
     }
 
-    /// The keys at each step of a rotation, from `idle` to `remove`.
-    pub(super) fn rotation_steps(&self) -> [Keys; 5] {
-        let new = crate::ca::keys::generate_key_set(NOW).unwrap();
+    /// The keys at each step of a rotation to `algorithm`, from `idle` to `remove`.
+    pub(super) fn rotation_steps(&self, algorithm: KeyAlgorithm) -> [Keys; 5] {
+        let new = crate::ca::keys::generate_key_set(algorithm, NOW).unwrap();
         let trust = self.keys().start(new).unwrap();
         let sign = trust.clone().advance(NOW);
         let overlap = sign.clone().advance(NOW);

@@ -13,7 +13,7 @@ use gatepass_api::sudo::{SudoCall, SudoRequest};
 use gatepass_api::{
     CertificateRequest, ClusterInfo, Code, LogoutRequest, PROOF_HEADER, Problem, ProofClaims, path,
 };
-use jsonwebtoken::{Algorithm, crypto};
+use jsonwebtoken::crypto;
 use reqwest::header;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -238,8 +238,10 @@ impl<Body> IssuerRequest<'_, Body> {
         let signing_input = key.signing_input(claims);
 
         let signature = match &key.private {
-            PrivateKey::Local(key) => crypto::sign(signing_input.as_bytes(), key, Algorithm::ES256)
-                .map_err(KeyError::from)?,
+            PrivateKey::Local(private) => {
+                crypto::sign(signing_input.as_bytes(), private, key.algorithm())
+                    .map_err(KeyError::from)?
+            }
             PrivateKey::InAgent(point) => {
                 BASE64URL_NOPAD.encode(&self.agent.sign(point, signing_input.as_bytes()).await?)
             }

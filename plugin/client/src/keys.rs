@@ -4,8 +4,9 @@
 use aws_lc_rs::digest;
 use aws_lc_rs::encoding::{AsDer, EcPrivateKeyRfc5915Der};
 use aws_lc_rs::error::Unspecified;
-use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair};
+use aws_lc_rs::signature::EcdsaKeyPair;
 use data_encoding::{BASE64URL_NOPAD, HEXLOWER};
+use gatepass_algorithm::KeyAlgorithm;
 use gatepass_api::{PROOF_TYPE, Salt};
 use jsonwebtoken::jwk::{Jwk, ThumbprintHash};
 use jsonwebtoken::{Algorithm, EncodingKey};
@@ -24,9 +25,10 @@ pub enum KeyError {
     Proof(#[from] jsonwebtoken::errors::Error),
 }
 
-/// The P-256 key of a session. It is used only to sign proofs.
+/// The key of a session. It is used only to sign proofs.
 pub struct SessionKey {
     pub private: PrivateKey,
+    algorithm: KeyAlgorithm,
     public: Jwk,
     /// The JWK thumbprint (RFC 7638): SHA-256, base64url-encoded.
     thumbprint: String,
@@ -40,6 +42,9 @@ pub enum PrivateKey {
 
 impl SessionKey {
     /// Generates a key and returns it with its PKCS#8 encoding, which the session stores.
+    ///
+    /// Session and credential keys are generated with P-256, because 0.4.0 issuers refuse P-384,
+    /// and one session serves several clusters.
     pub fn generate() -> Result<(Self, Zeroizing<Vec<u8>>), KeyError> {
         let pkcs8 =
             Zeroizing::new(KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?.serialize_der());
@@ -49,34 +54,41 @@ impl SessionKey {
     /// Parses a stored key: either PKCS#8 or the public point of a key in an SSH agent. Does not
     /// contact the agent.
     pub fn read(stored: &[u8]) -> Result<Self, KeyError> {
-        let (public, private) = match stored {
-            [4, point @ ..] if point.len() == 64 => {
-                let [x, y] =
-                    [&point[..32], &point[32..]].map(|number| BASE64URL_NOPAD.encode(number));
-                let public =
-                    serde_json::from_value(json!({"kty": "EC", "crv": "P-256", "x": x, "y": y}));
-                let private = PrivateKey::InAgent(stored.to_vec());
-                (public.expect("the JWK is valid"), private)
+        let (algorithm, public, private) = match KeyAlgorithm::of_point(stored) {
+            Some(algorithm) => {
+                let public = point_to_jwk(algorithm, stored);
+                (algorithm, public, PrivateKey::InAgent(stored.to_vec()))
             }
-            pkcs8 => {
-                let key = EncodingKey::from_ec_der(pkcs8);
-                let public = Jwk::from_encoding_key(&key, Algorithm::ES256)?;
-                (public, PrivateKey::Local(key))
+            None => {
+                let key = EncodingKey::from_ec_der(stored);
+                let read_as = |algorithm| {
+                    Jwk::from_encoding_key(&key, jws_algorithm(algorithm))
+                        .map(|public| (algorithm, public))
+                };
+                let (algorithm, public) = read_as(KeyAlgorithm::EcdsaP256)
+                    .or_else(|_| read_as(KeyAlgorithm::EcdsaP384))?;
+                (algorithm, public, PrivateKey::Local(key))
             }
         };
+
         let thumbprint = Jwk::thumbprint(&public, ThumbprintHash::SHA256)?;
         Ok(Self {
             private,
+            algorithm,
             public,
             thumbprint,
         })
+    }
+
+    pub(crate) fn algorithm(&self) -> Algorithm {
+        jws_algorithm(self.algorithm)
     }
 
     /// The SSH fingerprint, if the key is held by an agent.
     pub fn agent_fingerprint(&self) -> Option<String> {
         match &self.private {
             PrivateKey::Local(_) => None,
-            PrivateKey::InAgent(point) => Some(gatepass_agent::fingerprint(point)),
+            PrivateKey::InAgent(point) => gatepass_agent::fingerprint(point),
         }
     }
 
@@ -88,14 +100,28 @@ impl SessionKey {
 
     /// The JWS signing input of a proof (RFC 9449 section 4.2): its encoded header and claims.
     pub(crate) fn signing_input(&self, claims: &impl Serialize) -> String {
-        let header = json!({"typ": PROOF_TYPE, "alg": "ES256", "jwk": self.public});
+        let header = json!({"typ": PROOF_TYPE, "alg": self.algorithm(), "jwk": self.public});
         [header, json!(claims)]
             .map(|part| BASE64URL_NOPAD.encode(part.to_string().as_bytes()))
             .join(".")
     }
 }
 
-/// The P-256 key of a credential. Only its CSR leaves the machine. Each certificate has its own
+fn jws_algorithm(algorithm: KeyAlgorithm) -> Algorithm {
+    match algorithm {
+        KeyAlgorithm::EcdsaP256 => Algorithm::ES256,
+        KeyAlgorithm::EcdsaP384 => Algorithm::ES384,
+    }
+}
+
+fn point_to_jwk(algorithm: KeyAlgorithm, point: &[u8]) -> Jwk {
+    let (x, y) = point[1..].split_at(algorithm.scalar_len());
+    let [x, y] = [x, y].map(|coordinate| BASE64URL_NOPAD.encode(coordinate));
+    let jwk = json!({"kty": "EC", "crv": algorithm.curve_name(), "x": x, "y": y});
+    serde_json::from_value(jwk).expect("the JWK is valid")
+}
+
+/// The key of a credential. Only its CSR leaves the machine. Each certificate has its own
 /// key, except in gateway mode, where all certificates of one session at one cluster share a key.
 pub struct CredentialKey(KeyPair);
 
@@ -127,11 +153,13 @@ impl CredentialKey {
     }
 }
 
-/// Converts a P-256 key from PKCS#8 to SEC1, both PEM. SEC1 is the only encoding that every client
-/// library reads. Returns `None` for other keys.
+/// Converts a P-256 or P-384 key from PKCS#8 to SEC1, both PEM. SEC1 is the only encoding that
+/// every client library reads. Returns `None` for other keys.
 pub fn pkcs8_to_sec1(pkcs8: &str) -> Option<Zeroizing<String>> {
     let pkcs8 = Zeroizing::new(pem::parse(pkcs8).ok()?.into_contents());
-    let pair = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, &pkcs8).ok()?;
+    let pair = KeyAlgorithm::ALL
+        .into_iter()
+        .find_map(|algorithm| EcdsaKeyPair::from_pkcs8(algorithm.der_signing(), &pkcs8).ok())?;
     let der: EcPrivateKeyRfc5915Der<'_> = AsDer::as_der(&pair.private_key()).ok()?;
     let block = pem::Pem::new("EC PRIVATE KEY", der.as_ref());
     let config = pem::EncodeConfig::new().set_line_ending(pem::LineEnding::LF);
@@ -202,5 +230,67 @@ mod tests {
                 .unwrap()
                 .starts_with("-----BEGIN CERTIFICATE REQUEST-----")
         );
+    }
+
+    /// The vectors of PROTOCOL.md. Every release stores an agent's key as its point.
+    #[test]
+    fn stored_agent_key_matches_test_vectors() {
+        let salt = Salt::new(
+            1_790_000_000,
+            std::array::from_fn(|i| u8::try_from(i).unwrap()),
+        );
+        for (algorithm, x, y, jkt, nonce) in [
+            (
+                Algorithm::ES256,
+                "MKBCTNIcKUSDii11ySs3526iDZ8AiTo7Tu6KPAqv7D4",
+                "4Etl6SRW2YiLUrN5vfvVHuhp7x8PxltmWWlbbM4IFyM",
+                "cn-I_WNMClehiVp51i_0VpOENW1upEerA8sEam5hn-s",
+                "1Fz-inoDvAS1o35a4i1jodPw2peC5H-ih7QfNUYDIVY",
+            ),
+            (
+                Algorithm::ES384,
+                "qofKIr6LBTeOscce8yCtdG4dO2KLp5uYWfdB4IJUKjhVAvJdv1UpbDpUXjhydgq3",
+                "NhfeSpYmLG9dnpi_kpLcKfj0Hb0omhR86doxE7XwuMAKYLHOHX6BnXpDHXyQ6g5f",
+                "-W6Wzot_wuerYbKBVKfGEks3iY2EALna-hBqObnPuJE",
+                "fMnF-c-pZjSdewRABdZJjfrjPhXYPdArUn2GGxy5vQE",
+            ),
+        ] {
+            let [x, y] = [x, y].map(|text| BASE64URL_NOPAD.decode(text.as_bytes()).unwrap());
+            let key = SessionKey::read(&[vec![4], x, y].concat()).unwrap();
+
+            assert!(key.agent_fingerprint().is_some());
+            assert_eq!(key.algorithm(), algorithm);
+            assert_eq!(key.thumbprint, jkt);
+            assert_eq!(key.nonce(&salt), nonce);
+        }
+    }
+
+    #[test]
+    fn reads_a_stored_p384_session_key() {
+        let pair = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P384_SHA384).unwrap();
+        let key = SessionKey::read(&pair.serialize_der()).unwrap();
+
+        assert_eq!(key.algorithm(), Algorithm::ES384);
+        assert_eq!(
+            key.thumbprint,
+            SessionKey::read(pair.public_key_raw()).unwrap().thumbprint
+        );
+    }
+
+    #[test]
+    fn converts_both_curves_to_sec1() {
+        for algorithm in [
+            &rcgen::PKCS_ECDSA_P256_SHA256,
+            &rcgen::PKCS_ECDSA_P384_SHA384,
+        ] {
+            let pair = KeyPair::generate_for(algorithm).unwrap();
+            let sec1 = pkcs8_to_sec1(&pair.serialize_pem()).unwrap();
+
+            assert_eq!(pem::parse(&*sec1).unwrap().tag(), "EC PRIVATE KEY");
+            assert_eq!(
+                KeyPair::from_pem(&sec1).unwrap().public_key_raw(),
+                pair.public_key_raw()
+            );
+        }
     }
 }

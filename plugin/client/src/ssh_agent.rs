@@ -30,7 +30,8 @@ pub enum AgentError {
     #[error("the SSH agent at {0} {1}")]
     Failed(String, #[source] gatepass_agent::Error),
     #[error(
-        "your SSH agent has no P-256 key with the fingerprint {0}: is the hardware token unplugged?"
+        "your SSH agent has no P-256 or P-384 key with the fingerprint {0}: is the hardware \
+         token unplugged?"
     )]
     NoKey(String),
     #[error(
@@ -138,7 +139,7 @@ impl SshAgent<'_> {
 
     /// Signs `message`. A hardware token locks after a few wrong PINs, so this never retries, and
     /// only one plugin process signs at a time.
-    pub async fn sign(&self, point: &[u8], message: &[u8]) -> Result<[u8; 64], AgentError> {
+    pub async fn sign(&self, point: &[u8], message: &[u8]) -> Result<Vec<u8>, AgentError> {
         let socket = socket(self.settings)?;
         self.with_timeout(async {
             // All sessions share this lock. `Entry::Probe` serves only as a fixed name for it.
@@ -150,7 +151,7 @@ impl SshAgent<'_> {
                 .await
                 .map_err(|error| match error {
                     gatepass_agent::Error::Refused => {
-                        AgentError::Refused(gatepass_agent::fingerprint(point))
+                        AgentError::Refused(gatepass_agent::fingerprint(point).unwrap_or_default())
                     }
                     other => AgentError::Failed(escape::path(socket), other),
                 })

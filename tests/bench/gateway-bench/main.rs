@@ -57,7 +57,11 @@ fn main() -> ExitCode {
                     config["certificate"]["ttl"] = "1h".into();
                     config["gateway"]["bearerTokens"] = "whenNeeded".into();
                 });
-                world.issuer.restart();
+                if programs_from_env("ISSUERS").next().is_some() {
+                    world.issuer.restart_with_p256_client_ca();
+                } else {
+                    world.issuer.restart();
+                }
                 world.cluster.allow_list_pods("dev");
                 measure(&world)?;
             }

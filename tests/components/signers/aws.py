@@ -1,6 +1,6 @@
 """aws.py HOST PORT: AWS KMS and STS, simulated by moto, which checks signatures and permissions.
 
-It serves HTTPS with server.crt and server.key, and writes the ARNs of a key and a role, and the role's credentials, to aws.json.
+It serves HTTPS with server.crt and server.key, and writes the ARNs of two keys and a role, and the role's credentials, to aws.json.
 While the file `refusing` exists, the key is disabled. While `down` exists, KMS returns 503.
 """
 
@@ -10,7 +10,7 @@ import sys
 from pathlib import Path
 
 from cryptography.hazmat.primitives.asymmetric import ec, utils
-from cryptography.hazmat.primitives.hashes import SHA256
+from cryptography.hazmat.primitives.hashes import SHA256, SHA384
 from moto import settings
 from moto.core.exceptions import JsonRESTError
 from moto.iam.models import iam_backends
@@ -31,9 +31,10 @@ def sign(response: KmsResponse) -> str:
     if Path("refusing").exists():
         raise JsonRESTError("DisabledException", "the key is disabled")
     request = json.loads(response.body)
-    assert (request["MessageType"], request["SigningAlgorithm"]) == ("DIGEST", "ECDSA_SHA_256")
     private_key = response.kms_backend.describe_key(request["KeyId"]).private_key.private_key
-    signature = private_key.sign(base64.b64decode(request["Message"]), ec.ECDSA(utils.Prehashed(SHA256())))
+    assert (request["MessageType"], request["SigningAlgorithm"]) == ("DIGEST", f"ECDSA_SHA_{private_key.key_size}")
+    digest = {256: SHA256(), 384: SHA384()}[private_key.key_size]
+    signature = private_key.sign(base64.b64decode(request["Message"]), ec.ECDSA(utils.Prehashed(digest)))
     return json.dumps({"Signature": base64.b64encode(signature).decode()})
 
 
@@ -47,7 +48,8 @@ KmsResponse.sign = sign
 TokenResponse._authenticate_and_authorize_normal_action = check_web_identity
 settings.INITIAL_NO_AUTH_ACTION_COUNT = 0
 
-key = kms_backends[ACCOUNT][REGION].create_key(None, "SIGN_VERIFY", "ECC_NIST_P256", "", None)
+key = kms_backends[ACCOUNT][REGION].create_key(None, "SIGN_VERIFY", "ECC_NIST_P384", "", None)
+p256_key = kms_backends[ACCOUNT][REGION].create_key(None, "SIGN_VERIFY", "ECC_NIST_P256", "", None)
 iam = iam_backends[ACCOUNT]["aws"]
 role = iam.create_role("gatepass", "{}", "/", None, "", [], None)
 permissions = {"Effect": "Allow", "Action": ["kms:Sign", "kms:GetPublicKey"], "Resource": "*"}
@@ -58,5 +60,5 @@ credentials = {
     "SecretAccessKey": role_session.secret_access_key,
     "Token": role_session.session_token,
 }
-Path("aws.json").write_text(json.dumps({"key": key.arn, "role": role.arn, "credentials": credentials}))
+Path("aws.json").write_text(json.dumps({"key": key.arn, "p256Key": p256_key.arn, "role": role.arn, "credentials": credentials}))
 main(["--host", sys.argv[1], "--port", sys.argv[2], "--ssl-cert", "server.crt", "--ssl-key", "server.key"])

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use harness::client::library::Library::{Node, Python};
 use harness::client::machine::Machine;
-use harness::issuer::Replica;
+use harness::issuer::{IssuerSetup, Replica};
 use harness::system::paths::{binary, released};
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;
@@ -96,7 +96,7 @@ fn old_plugin_works_with_new_issuer() {
 #[ignore = "release: needs git history and client libraries"]
 fn old_kubeconfig_survives_rolling_upgrade() {
     for (name, has_shared_user) in [("skew-shared-user", true), ("skew-previous", false)] {
-        let mut world = World::behind_gateway(&DIRS, name);
+        let mut world = World::upgraded(&DIRS, name, IssuerSetup::enable_gateway);
         let user = admin_machine(&world, name);
         let assert_clients_work = || {
             user.whoami();
@@ -127,7 +127,7 @@ fn old_kubeconfig_survives_rolling_upgrade() {
 #[test]
 #[ignore = "release: needs git history and client libraries"]
 fn new_kubeconfig_works_with_old_replicas() {
-    let mut world = World::behind_gateway(&DIRS, "rollback-previous");
+    let mut world = World::upgraded(&DIRS, "rollback-previous", IssuerSetup::enable_gateway);
     let user = admin_machine(&world, "rollback-previous");
     set_up(&user, &world.issuer.url);
 

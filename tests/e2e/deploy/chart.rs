@@ -303,29 +303,45 @@ fn pods_opt_out_of_istio_and_eks_injection() {
     );
 }
 
+/// Runs `script` with an empty SSH agent that confirms nothing. `$0` is the sidecar's script.
+fn assert_probes(name: &'static str, script: &str, expected: &str) {
+    let output = Command::new("ssh-agent")
+        .args(["sh", "-c", script])
+        .arg(root().join("deploy/chart/agent.sh"))
+        .envs([("SSH_ASKPASS", "false"), ("SSH_ASKPASS_REQUIRE", "force")])
+        .current_dir(DIRS.dir(name))
+        .output()
+        .expect("ssh-agent runs");
+    assert_eq!(
+        output.stdout,
+        expected.as_bytes(),
+        "{}",
+        combined_output(&output)
+    );
+}
+
+#[test]
+#[ignore = "chart: needs Helm and OpenSSH"]
+fn sidecar_probes_a_p384_key_that_is_alone_or_configured() {
+    // The P-256 key needs a confirmation, so a probe that selects it fails.
+    let script = r#"for bits in 256 384; do ssh-keygen -q -t ecdsa -b $bits -N '' -f p$bits; done
+        probe() { SIGNING_KEY=$1 sh "$0" probe && echo signs || echo fails; }
+        ssh-add -q p384 && probe
+        ssh-add -q -c p256 && probe
+        probe "$(ssh-keygen -l -f p384 | cut -d ' ' -f 2)""#;
+    assert_probes("probe-p384", script, "signs\nfails\nsigns\n");
+}
+
 #[test]
 #[ignore = "chart: needs Helm and OpenSSH"]
 fn sidecar_probes_the_configured_key() {
-    let dir = DIRS.dir("probe");
     // The first key needs a confirmation that is never given, so only the second one signs.
     let script = r#"for key in broken working; do ssh-keygen -q -t ecdsa -N '' -f $key; done
         ssh-add -q -c broken && ssh-add -q working
         for key in $(ssh-add -l | cut -d ' ' -f 2) SHA256:absent ''; do
           SIGNING_KEY=$key sh "$0" probe && echo signs || echo fails
         done"#;
-    let output = Command::new("ssh-agent")
-        .args(["sh", "-c", script])
-        .arg(root().join("deploy/chart/agent.sh"))
-        .envs([("SSH_ASKPASS", "false"), ("SSH_ASKPASS_REQUIRE", "force")])
-        .current_dir(dir)
-        .output()
-        .expect("ssh-agent runs");
-    assert_eq!(
-        output.stdout,
-        b"fails\nsigns\nfails\nfails\n",
-        "{}",
-        combined_output(&output)
-    );
+    assert_probes("probe", script, "fails\nsigns\nfails\nfails\n");
 
     let agent = "--set=signer.agent.image=i,signer.agent.module=m,\
                  signer.agent.pinSecret=p,signer.agent.key=SHA256:k";

@@ -24,15 +24,15 @@ use crate::assertions::assert_contains;
 
 static DIRS: TestDirs = TestDirs::new("rotation");
 
-const CHECK: &str =
+pub(super) const CHECK: &str =
     "exec deploy/gatepass -- /gatepass-issuer check --config /etc/gatepass/issuer.yaml";
 
-fn entry(keys: &Value, name: &str) -> String {
+pub(super) fn entry(keys: &Value, name: &str) -> String {
     let bytes = BASE64.decode(keys[name].as_str().unwrap_or_default().as_bytes());
     String::from_utf8(bytes.expect("base64")).expect("text")
 }
 
-fn rotation(keys: &Value) -> Value {
+pub(super) fn rotation(keys: &Value) -> Value {
     serde_json::from_str(&entry(keys, "rotation.json")).unwrap_or_default()
 }
 
@@ -43,7 +43,7 @@ fn patch_keys(release: &Release<'_>, patch: &Value) {
 }
 
 /// Moves the start of the overlap into the past, instead of waiting for `session.maxAge`.
-fn skip_overlap(release: &Release<'_>) {
+pub(super) fn skip_overlap(release: &Release<'_>) {
     let mut rotation = rotation(&release.keys());
     rotation["since"] =
         (rotation["since"].as_i64().expect("the step is `overlap`") - 13 * 3600).into();
@@ -55,10 +55,10 @@ fn skip_overlap(release: &Release<'_>) {
 
 /// A user who sends requests with kubectl, and with a client that presents only the current
 /// certificate.
-struct Clients {
-    machine: Machine,
-    url: String,
-    serving_ca: String,
+pub(super) struct Clients {
+    pub(super) machine: Machine,
+    pub(super) url: String,
+    pub(super) serving_ca: String,
 }
 
 impl Clients {
@@ -93,7 +93,7 @@ impl Clients {
     }
 
     /// Sends requests until `condition` holds, and asserts that none fails.
-    fn work_until(&self, description: &str, mut condition: impl FnMut() -> bool) {
+    pub(super) fn work_until(&self, description: &str, mut condition: impl FnMut() -> bool) {
         until(description, || {
             let is_done = condition();
             self.machine

@@ -10,6 +10,7 @@ use data_encoding::BASE64;
 use harness::issuer::exchange::ManualLogin;
 use harness::issuer::{Issuer, IssuerSetup};
 use harness::net::http::runtime;
+use harness::net::pki::openssl;
 use harness::signers::pkcs11::Pkcs11Token;
 use harness::signers::{Aws, Fault, KeyService, Vault};
 use harness::system::panics::CheckedOutput as _;
@@ -55,10 +56,36 @@ fn world_with_signer(name: &'static str, service: &dyn KeyService) -> World {
     })
 }
 
+fn replace_vault_key(vault: &Vault, kind: &str) {
+    vault.shell(&format!(
+        "vault write transit/keys/gatepass/config deletion_allowed=true
+         vault delete transit/keys/gatepass
+         vault write transit/keys/gatepass type={kind}"
+    ));
+}
+
+/// Asserts that OpenSSL verifies the CA and a new certificate, which has this signature algorithm.
+fn assert_signs_with(world: &World, algorithm: &str) {
+    let login = ManualLogin::new(&world.idp, "alice");
+    let response = login
+        .request(&world.issuer)
+        .send(&login.keys.key, &world.issuer);
+    let certificate = response.expect_issued()["certificate"]
+        .as_str()
+        .expect("PEM");
+
+    let ca = world.issuer.dir().join("ca.crt").display().to_string();
+    openssl(&["verify", "-check_ss_sig", "-CAfile", &ca], certificate);
+    let text = openssl(&["x509", "-noout", "-text"], certificate);
+    assert!(text.contains(algorithm), "{text}");
+}
+
 /// Asserts that certificates signed by `service` work at the API server and the gateway. Then
 /// injects each fault into the service. Existing credentials must keep working, and issuance must
 /// recover afterwards.
 fn assert_recovers_from_faults(world: &World, service: &dyn KeyService, service_name: &str) {
+    assert_signs_with(world, "ecdsa-with-SHA384");
+
     world.cluster.allow_list_pods("dev");
     let (alice, bob) = (world.machine_via_gateway("alice"), world.machine("bob"));
     assert_eq!(alice.whoami()["username"], "alice");
@@ -90,7 +117,7 @@ fn assert_recovers_from_faults(world: &World, service: &dyn KeyService, service_
 #[test]
 #[ignore = "tools: needs external signers"]
 fn hsm_signer_recovers_from_faults() {
-    let hsm = Pkcs11Token::softhsm(&DIRS.dir("hsm"));
+    let hsm = Pkcs11Token::softhsm_p384(&DIRS.dir("hsm"));
     assert_recovers_from_faults(
         &world_with_signer("with-hsm", &hsm),
         &hsm,
@@ -141,11 +168,7 @@ fn openbao_signer_recovers_but_rejects_other_key() {
     assert_eq!(alice.whoami()["username"], "alice");
 
     // Replace the key with a different one of the same name.
-    vault.shell(
-        "vault write transit/keys/gatepass/config deletion_allowed=true
-         vault delete transit/keys/gatepass
-         vault write transit/keys/gatepass type=ecdsa-p256",
-    );
+    replace_vault_key(&vault, "ecdsa-p384");
     alice.forget_credential();
     alice
         .get_credential(&world.issuer)
@@ -224,6 +247,34 @@ fn aws_kms_signer_works_with_each_credential_source() {
         ],
         "AWS KMS returned a valid signature",
     );
+}
+
+#[test]
+fn file_signer_signs_with_either_curve() {
+    assert_signs_with(&World::new(&DIRS, "p384-file"), "ecdsa-with-SHA384");
+
+    let world = World::with_setup(&DIRS, "p256-file", IssuerSetup::use_p256_client_ca);
+    assert_signs_with(&world, "ecdsa-with-SHA256");
+}
+
+#[test]
+#[ignore = "tools: needs external signers"]
+fn key_services_sign_with_p256() {
+    let cluster = DIRS.shared_cluster();
+    let hsm = Pkcs11Token::softhsm(&DIRS.dir("p256-hsm"));
+    let vault = Vault::start(&DIRS.dir("p256-vault"), LOCALHOST, cluster, "p256-signers");
+    replace_vault_key(&vault, "ecdsa-p256");
+    let mut aws = Aws::start(&DIRS.dir("p256-aws"), LOCALHOST, cluster, "p256-signers");
+    aws.account["key"] = aws.account["p256Key"].take();
+
+    let services: [(_, &dyn KeyService); 3] = [
+        ("p256-by-agent", &hsm),
+        ("p256-by-vault", &vault),
+        ("p256-by-aws", &aws),
+    ];
+    for (name, service) in services {
+        assert_signs_with(&world_with_signer(name, service), "ecdsa-with-SHA256");
+    }
 }
 
 /// Prints throughput measurements for docs/performance.md.

@@ -59,7 +59,7 @@ fn assert_one_signature_per_operation(name: &'static str, new_token: fn(&Path) -
 #[test]
 #[ignore = "tools: needs a PKCS#11 token"]
 fn card_signs_once_per_login_renewal_and_logout() {
-    assert_one_signature_per_operation("card", Pkcs11Token::softhsm);
+    assert_one_signature_per_operation("card", Pkcs11Token::softhsm_p384);
 }
 
 #[test]

@@ -1,16 +1,27 @@
 use aws_lc_rs::rand::{SecureRandom, SystemRandom};
-use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair};
+use aws_lc_rs::signature::{
+    ECDSA_P256_SHA256_FIXED_SIGNING, ECDSA_P384_SHA384_FIXED_SIGNING, EcdsaKeyPair, KeyPair,
+};
 use serde_json::{Value, json};
 
 use crate::jose::{b64, compact, sha256};
 
-/// A P-256 session key, which signs proofs.
+/// A session key, which signs proofs.
 #[derive(Debug)]
 pub struct SessionKey(EcdsaKeyPair);
 
 impl SessionKey {
+    /// A new P-256 key.
     pub fn generate() -> Self {
         Self(EcdsaKeyPair::generate(&ECDSA_P256_SHA256_FIXED_SIGNING).expect("key generation"))
+    }
+
+    pub fn p384() -> Self {
+        Self(EcdsaKeyPair::generate(&ECDSA_P384_SHA384_FIXED_SIGNING).expect("key generation"))
+    }
+
+    fn bits(&self) -> usize {
+        self.0.public_key().as_ref().len() / 2 * 8
     }
 
     /// Returns the private key as PKCS#8 DER, so that a test can build a CSR with the session key.
@@ -21,7 +32,8 @@ impl SessionKey {
     /// The public key as a JWK with its required members only.
     pub fn jwk(&self) -> Value {
         let point = self.0.public_key().as_ref();
-        json!({"kty": "EC", "crv": "P-256", "x": b64(&point[1..33]), "y": b64(&point[33..])})
+        let (x, y) = point[1..].split_at(self.bits() / 8);
+        json!({"kty": "EC", "crv": format!("P-{}", self.bits()), "x": b64(x), "y": b64(y)})
     }
 
     /// Returns the RFC 7638 thumbprint of the public key, in base64url.
@@ -31,7 +43,7 @@ impl SessionKey {
         b64(sha256(jwk.to_string()))
     }
 
-    /// Returns the ES256 JWS signature of `message`.
+    /// Returns the JWS signature of `message`.
     pub fn sign(&self, message: &[u8]) -> Vec<u8> {
         self.0
             .sign(&SystemRandom::new(), message)
@@ -42,7 +54,7 @@ impl SessionKey {
 
     /// Returns a valid proof header.
     pub fn proof_header(&self) -> Value {
-        json!({"typ": "dpop+jwt", "alg": "ES256", "jwk": self.jwk()})
+        json!({"typ": "dpop+jwt", "alg": format!("ES{}", self.bits()), "jwk": self.jwk()})
     }
 
     /// Signs a proof with arbitrary claims and a valid header.

@@ -167,7 +167,7 @@ pub(crate) const AGENT_RESPONSES: Target = Target {
             };
             let (keys, _) = tokio::join!(gatepass_agent::keys(&socket), respond());
             let mut points = keys.into_iter().flatten().filter_map(|key| key.point);
-            assert!(points.all(|point| point.len() == 65));
+            assert!(points.all(|point| matches!(point.len(), 65 | 97)));
             let _ = tokio::join!(
                 gatepass_agent::sign(&socket, &[4; 65], b"message"),
                 respond()

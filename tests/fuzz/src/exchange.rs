@@ -202,7 +202,8 @@ pub(crate) const CERTIFICATE_REQUESTS: Target = Target {
     run: |input| {
         for pem in [fakes::pem(input), String::from_utf8_lossy(input).into()] {
             if let Ok(request) = VerifiedCsr::verify(&pem, &[]) {
-                assert_eq!(request.key().subject_public_key.raw_bytes().len(), 65);
+                let point = request.key().subject_public_key.raw_bytes();
+                assert!(matches!(point.len(), 65 | 97));
             }
         }
     },

@@ -16,7 +16,7 @@ pub const PIN: &str = "246810";
 /// SoftHSM's module.
 pub const SOFTHSM: &str = "/usr/lib/softhsm/libsofthsm2.so";
 
-/// A token with one P-256 key, and the agent that has loaded it.
+/// A token with one ECDSA key, and the agent that has loaded it.
 pub struct Pkcs11Token {
     /// The directory that contains the token's files.
     pub dir: PathBuf,
@@ -28,9 +28,14 @@ pub struct Pkcs11Token {
 }
 
 impl Pkcs11Token {
-    /// Creates a SoftHSM token, which stands in for a smart card or an HSM.
+    /// Creates a SoftHSM token with a P-256 key, which stands in for a smart card or an HSM.
     pub fn softhsm(dir: &Path) -> Self {
-        Self::empty(dir, SOFTHSM.into()).with_key()
+        Self::empty(dir, SOFTHSM.into()).with_key("prime256v1")
+    }
+
+    /// Like `softhsm`, with a P-384 key.
+    pub fn softhsm_p384(dir: &Path) -> Self {
+        Self::empty(dir, SOFTHSM.into()).with_key("secp384r1")
     }
 
     /// Creates a token in a software TPM.
@@ -45,7 +50,7 @@ impl Pkcs11Token {
                  {listeners}"
             ),
         );
-        token.with_key()
+        token.with_key("prime256v1")
     }
 
     fn empty(dir: &Path, module: PathBuf) -> Self {
@@ -67,15 +72,15 @@ impl Pkcs11Token {
         }
     }
 
-    fn with_key(mut self) -> Self {
-        self.shell(
+    fn with_key(mut self, curve: &str) -> Self {
+        self.shell(&format!(
             "chmod +x askpass
              pkcs11-tool --module $MODULE --slot-index 0 --init-token --label card --so-pin 135790
              pkcs11-tool --module $MODULE --token-label card --login --login-type so \
                --so-pin 135790 --init-pin --new-pin $PIN
              pkcs11-tool --module $MODULE --token-label card --login --pin $PIN \
-               --keypairgen --key-type EC:prime256v1 --label work --id 01",
-        );
+               --keypairgen --key-type EC:{curve} --label work --id 01"
+        ));
         self.start_daemon("agent", "ssh-agent -d -a $SSH_AUTH_SOCK");
         self.shell("ssh-add -s $MODULE");
         self

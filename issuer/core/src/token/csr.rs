@@ -1,6 +1,7 @@
-//! Verifies that a PEM certificate signing request (RFC 2986) has a P-256 key and is signed by that
-//! key. Names and extensions in the request are ignored.
+//! Verifies that a PEM certificate signing request (RFC 2986) has a P-256 or P-384 key and is
+//! signed by that key. Names and extensions in the request are ignored.
 
+use gatepass_algorithm::KeyAlgorithm;
 use x509_cert::der::Decode;
 use x509_cert::der::oid::ObjectIdentifier;
 use x509_cert::der::pem::decode_vec;
@@ -12,17 +13,15 @@ use x509_parser::prelude::FromDer;
 use crate::token::ids;
 
 const EC: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.10045.2.1");
-const P256: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.10045.3.1.7");
-const ECDSA_WITH_SHA256: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.10045.4.3.2");
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error("the CSR is malformed: {0}")]
     Malformed(&'static str),
-    #[error("the CSR is not signed by its own key with ECDSA and SHA-256")]
+    #[error("the CSR is not signed by its own key with SHA-256 (P-256) or SHA-384 (P-384)")]
     BadSignature,
-    #[error("the CSR's key is not a P-256 key")]
-    NotP256,
+    #[error("the CSR's key is not a P-256 or P-384 key")]
+    UnsupportedKey,
     #[error("the CSR's key is the session key; use a separate key for the certificate")]
     SessionKey,
 }
@@ -54,10 +53,10 @@ impl VerifiedCsr {
             .map_err(|_| Error::Malformed("it is not a single DER-encoded request"))?;
 
         let key = request.info.public_key;
-        check_p256_key(&key)?;
+        let key_algorithm = read_algorithm(&key)?;
 
         let algorithm = &request.algorithm;
-        if algorithm.oid != ECDSA_WITH_SHA256 || algorithm.parameters.is_some() {
+        if algorithm.oid != key_algorithm.signature_oid() || algorithm.parameters.is_some() {
             return Err(Error::BadSignature);
         }
         csr.verify_signature().map_err(|_| Error::BadSignature)?;
@@ -83,24 +82,24 @@ impl VerifiedCsr {
     }
 }
 
-fn check_p256_key(key: &SubjectPublicKeyInfoOwned) -> Result<(), Error> {
+fn read_algorithm(key: &SubjectPublicKeyInfoOwned) -> Result<KeyAlgorithm, Error> {
     let parameters = key.algorithm.parameters.as_ref();
     let curve = parameters.and_then(|any| any.decode_as::<ObjectIdentifier>().ok());
-    if key.algorithm.oid != EC || curve != Some(P256) {
-        return Err(Error::NotP256);
-    }
+    let algorithm = KeyAlgorithm::find(|algorithm| curve == Some(algorithm.curve_oid()))
+        .filter(|_| key.algorithm.oid == EC)
+        .ok_or(Error::UnsupportedKey)?;
 
     // Go's X.509 parser, which the API server uses, reads only uncompressed points. Requiring them
     // also gives each key a single encoding.
     let point = key.subject_public_key.as_bytes();
-    let is_uncompressed = matches!(point, Some([4, coordinates @ ..]) if coordinates.len() == 64);
+    let is_uncompressed = point.and_then(KeyAlgorithm::of_point) == Some(algorithm);
     if !is_uncompressed {
         return Err(Error::Malformed(
             "its public key is not an uncompressed point",
         ));
     }
 
-    Ok(())
+    Ok(algorithm)
 }
 
 #[cfg(test)]

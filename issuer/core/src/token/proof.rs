@@ -4,8 +4,9 @@
 use std::time::Duration;
 
 use aws_lc_rs::digest::{SHA256, digest};
-use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED, ParsedPublicKey};
+use aws_lc_rs::signature::ParsedPublicKey;
 use data_encoding::BASE64URL_NOPAD;
+use gatepass_algorithm::KeyAlgorithm;
 use gatepass_api::{PROOF_TYPE, SALT_LEN, Salt, limit};
 use serde_json::{Map, Value};
 
@@ -64,6 +65,7 @@ pub struct ExpectedRequest<'a> {
 /// A well-formed proof whose signature and claims were not verified.
 pub struct UnverifiedProof<'a> {
     jws: UnverifiedJws<'a>,
+    algorithm: KeyAlgorithm,
     point: Vec<u8>,
     claims: UnverifiedClaims,
 }
@@ -108,23 +110,27 @@ impl<'a> UnverifiedProof<'a> {
         if jws.typ.as_deref() != Some(PROOF_TYPE) {
             return Err(Error::Header("typ"));
         }
-        if jws.alg != "ES256" {
-            return Err(Error::Header("alg"));
-        }
+        let algorithm = KeyAlgorithm::find(|algorithm| jws.alg == algorithm.jws_name())
+            .ok_or(Error::Header("alg"))?;
 
         let point = jws
             .jwk
             .as_ref()
-            .and_then(p256_point)
+            .and_then(|jwk| read_point(algorithm, jwk))
             .ok_or(Error::Header("jwk"))?;
         let claims = UnverifiedClaims::read(&jws.payload)?;
 
-        Ok(Self { jws, point, claims })
+        Ok(Self {
+            jws,
+            algorithm,
+            point,
+            claims,
+        })
     }
 
     /// Verifies the signature, and that the claims match this request.
     pub fn verify(self, expected: &ExpectedRequest<'_>) -> Result<VerifiedProof, Error> {
-        let key = ParsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, &self.point)
+        let key = ParsedPublicKey::new(self.algorithm.jws_verification(), &self.point)
             .map_err(|_| Error::BadSignature)?;
         key.verify_sig(self.jws.signing_input, &self.jws.signature)
             .map_err(|_| Error::BadSignature)?;
@@ -150,7 +156,7 @@ impl<'a> UnverifiedProof<'a> {
         }
 
         Ok(VerifiedProof {
-            thumbprint: thumbprint(&self.point),
+            thumbprint: thumbprint(self.algorithm, &self.point),
             point: self.point,
             salt: claims.salt,
             id: claims.id,
@@ -245,22 +251,24 @@ impl UnverifiedClaims {
     }
 }
 
-fn p256_point(jwk: &Map<String, Value>) -> Option<Vec<u8>> {
+/// Returns `None` unless the key is one for `algorithm`.
+fn read_point(algorithm: KeyAlgorithm, jwk: &Map<String, Value>) -> Option<Vec<u8>> {
     let has_member = |name: &str, value: &str| jwk.get(name).is_some_and(|member| member == value);
-    if !has_member("kty", "EC") || !has_member("crv", "P-256") {
+    if !has_member("kty", "EC") || !has_member("crv", algorithm.curve_name()) {
         return None;
     }
 
-    ec_point(jwk, 32)
+    ec_point(jwk, algorithm.scalar_len())
 }
 
-/// The thumbprint of a P-256 key (RFC 7638 section 3): the required members in lexical order. It is
+/// The thumbprint of a key (RFC 7638 section 3): the required members in lexical order. It is
 /// computed from the key that verified the signature, not from the JSON that was sent.
-fn thumbprint(point: &[u8]) -> String {
-    let x = BASE64URL_NOPAD.encode(&point[1..33]);
-    let y = BASE64URL_NOPAD.encode(&point[33..]);
+fn thumbprint(algorithm: KeyAlgorithm, point: &[u8]) -> String {
+    let curve = algorithm.curve_name();
+    let (x, y) = point[1..].split_at(algorithm.scalar_len());
+    let [x, y] = [x, y].map(|coordinate| BASE64URL_NOPAD.encode(coordinate));
 
-    let jwk = format!(r#"{{"crv":"P-256","kty":"EC","x":"{x}","y":"{y}"}}"#);
+    let jwk = format!(r#"{{"crv":"{curve}","kty":"EC","x":"{x}","y":"{y}"}}"#);
     BASE64URL_NOPAD.encode(digest(&SHA256, jwk.as_bytes()).as_ref())
 }
 

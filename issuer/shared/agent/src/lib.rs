@@ -1,11 +1,11 @@
 //! An SSH agent client (RFC 9987). An agent provides access to keys in smart cards, TPMs and HSMs
-//! without a vendor library. Gatepass uses an agent's P-256 keys to sign proof-of-possession JWTs
+//! without a vendor library. Gatepass uses an agent's ECDSA keys to sign proof-of-possession JWTs
 //! and certificates.
 //!
 //! An agent blocks all clients while it waits for user input, so callers must set a timeout.
 //!
-//! This crate may depend on `tokio` and on libraries for encoding and cryptography, but on no other
-//! Gatepass crate.
+//! This crate may depend on `tokio`, `gatepass-algorithm`, and libraries for encoding and
+//! cryptography.
 
 use std::io;
 use std::path::Path;
@@ -13,10 +13,9 @@ use std::time::Duration;
 
 use aws_lc_rs::digest::{SHA256, digest};
 use data_encoding::BASE64_NOPAD;
+use gatepass_algorithm::KeyAlgorithm;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
-const P256: &[u8] = b"ecdsa-sha2-nistp256";
-const CURVE: &[u8] = b"nistp256";
 /// The SSH agent protocol's message numbers for each operation, as (request, response).
 const LIST: (u8, u8) = (11, 12);
 const SIGN: (u8, u8) = (13, 14);
@@ -35,6 +34,8 @@ pub enum Error {
     Refused,
     #[error("sent an invalid response")]
     Malformed,
+    #[error("cannot be used with a key that is neither P-256 nor P-384")]
+    UnsupportedKey,
 }
 
 #[derive(Debug)]
@@ -45,7 +46,7 @@ pub struct Key {
     pub kind: String,
     /// The owner's label for the key. Not escaped for display.
     pub comment: String,
-    /// The public key as an uncompressed P-256 point, or `None` for other key types.
+    /// The public key as an uncompressed P-256 or P-384 point, or `None` for other key types.
     pub point: Option<Vec<u8>>,
 }
 
@@ -58,21 +59,36 @@ pub async fn keys(agent: &Path) -> Result<Vec<Key>, Error> {
     }
 }
 
-/// Asks the agent for an ECDSA signature with SHA-256, by the key whose public key is `point`.
-/// Returns r and s, 32 bytes each.
-pub async fn sign(agent: &Path, point: &[u8], message: &[u8]) -> Result<[u8; 64], Error> {
+/// Asks the agent for an ECDSA signature by the key whose public key is `point`. Returns r and s,
+/// each padded to [`KeyAlgorithm::scalar_len`].
+pub async fn sign(agent: &Path, point: &[u8], message: &[u8]) -> Result<Vec<u8>, Error> {
+    let algorithm = KeyAlgorithm::of_point(point).ok_or(Error::UnsupportedKey)?;
     let no_flags = [0; 4];
     let request = [
-        &encode_strings(&[&encode_strings(&[P256, CURVE, point]), message])[..],
+        &encode_strings(&[&encode_key(algorithm, point), message])[..],
         &no_flags,
     ]
     .concat();
-    read_signature(&call(agent, SIGN, &request).await?).ok_or(Error::Malformed)
+    read_signature(algorithm, &call(agent, SIGN, &request).await?).ok_or(Error::Malformed)
 }
 
-/// The fingerprint of a P-256 key.
-pub fn fingerprint(point: &[u8]) -> String {
-    fingerprint_of(&encode_strings(&[P256, CURVE, point]))
+/// The fingerprint of a key, or `None` if `point` is not that of a [`Key`].
+pub fn fingerprint(point: &[u8]) -> Option<String> {
+    let algorithm = KeyAlgorithm::of_point(point)?;
+    Some(fingerprint_of(&encode_key(algorithm, point)))
+}
+
+/// The key type and the curve's identifier (RFC 5656 section 6).
+fn ssh_names(algorithm: KeyAlgorithm) -> (&'static [u8], &'static [u8]) {
+    match algorithm {
+        KeyAlgorithm::EcdsaP256 => (b"ecdsa-sha2-nistp256", b"nistp256"),
+        KeyAlgorithm::EcdsaP384 => (b"ecdsa-sha2-nistp384", b"nistp384"),
+    }
+}
+
+fn encode_key(algorithm: KeyAlgorithm, point: &[u8]) -> Vec<u8> {
+    let (kind, curve) = ssh_names(algorithm);
+    encode_strings(&[kind, curve, point])
 }
 
 fn fingerprint_of(key: &[u8]) -> String {
@@ -133,31 +149,40 @@ fn read_keys(response: &[u8]) -> Option<Vec<Key>> {
         let comment = read_string(&mut rest)?;
         let fingerprint = fingerprint_of(key);
         let kind = read_string(&mut key)?;
-        let point = (kind == P256)
-            .then(|| read_string(&mut key).and(read_string(&mut key)))
-            .flatten();
+        let point = read_point(kind, key).map(Vec::from);
         let [kind, comment] =
             [kind, comment].map(|text| String::from_utf8_lossy(text).into_owned());
         keys.push(Key {
             fingerprint,
             kind,
             comment,
-            point: point.filter(|point| point.len() == 65).map(Vec::from),
+            point,
         });
     }
     Some(keys)
 }
 
-fn read_signature(mut response: &[u8]) -> Option<[u8; 64]> {
+/// Reads the fields that follow the key type. Returns `None` for an unsupported key.
+fn read_point<'a>(kind: &[u8], mut fields: &'a [u8]) -> Option<&'a [u8]> {
+    let _curve = read_string(&mut fields)?;
+    let point = read_string(&mut fields)?;
+    let (expected_kind, _) = ssh_names(KeyAlgorithm::of_point(point)?);
+    (kind == expected_kind).then_some(point)
+}
+
+fn read_signature(algorithm: KeyAlgorithm, mut response: &[u8]) -> Option<Vec<u8>> {
+    let (expected_kind, _) = ssh_names(algorithm);
     let mut signature = read_string(&mut response)?;
-    read_string(&mut signature).filter(|kind| *kind == P256)?;
+    read_string(&mut signature).filter(|kind| *kind == expected_kind)?;
+
     let mut mpints = read_string(&mut signature)?;
-    let mut scalars = [0; 64];
-    for half in scalars.chunks_mut(32) {
+    let length = algorithm.scalar_len();
+    let mut scalars = vec![0; 2 * length];
+    for half in scalars.chunks_mut(length) {
         // An mpint has minimal length, with a leading zero byte if its high bit is set.
         let mpint = read_string(&mut mpints)?;
         let mpint = mpint.strip_prefix(&[0]).unwrap_or(mpint);
-        half[32_usize.checked_sub(mpint.len())?..].copy_from_slice(mpint);
+        half[length.checked_sub(mpint.len())?..].copy_from_slice(mpint);
     }
     Some(scalars)
 }
@@ -184,10 +209,13 @@ fn read_string<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
 
 #[cfg(test)]
 mod tests {
+    use KeyAlgorithm::{EcdsaP256, EcdsaP384};
+
     use super::*;
 
-    fn signature(r: &[u8], s: &[u8]) -> Vec<u8> {
-        encode_strings(&[&encode_strings(&[P256, &encode_strings(&[r, s])])])
+    fn signature(algorithm: KeyAlgorithm, r: &[u8], s: &[u8]) -> Vec<u8> {
+        let (kind, _) = ssh_names(algorithm);
+        encode_strings(&[&encode_strings(&[kind, &encode_strings(&[r, s])])])
     }
 
     /// Responds to a list request with SSH_AGENT_FAILURE.
@@ -238,22 +266,47 @@ mod tests {
     }
 
     #[test]
-    fn normalizes_signature_scalars_to_32_bytes() {
-        let scalars =
-            read_signature(&signature(&[&[0][..], &[255; 32]].concat(), &[7; 31])).unwrap();
-        assert_eq!(scalars[..], [&[255; 32][..], &[0], &[7; 31]].concat());
-        assert_eq!(read_signature(&signature(&[1; 33], &[1; 32])), None);
+    fn normalizes_signature_scalars_to_the_length_of_the_curve() {
+        for (algorithm, length) in [(EcdsaP256, 32), (EcdsaP384, 48)] {
+            let read = |r: &[u8], s: &[u8]| read_signature(algorithm, &signature(algorithm, r, s));
+            let (high, short) = (vec![255; length], vec![7; length - 1]);
+
+            let scalars = read(&[&[0][..], &high].concat(), &short).unwrap();
+            assert_eq!(scalars, [&high[..], &[0], &short].concat());
+            assert_eq!(read(&vec![1; length + 1], &short), None);
+        }
+    }
+
+    #[test]
+    fn rejects_signature_of_another_algorithm() {
+        let response = signature(EcdsaP256, &[1; 32], &[2; 32]);
+        assert_eq!(read_signature(EcdsaP384, &response), None);
+    }
+
+    #[test]
+    fn supports_a_key_only_if_its_type_matches_its_point() {
+        for (kind, length, is_supported) in [
+            ("ecdsa-sha2-nistp384", 97, true),
+            ("ecdsa-sha2-nistp384", 65, false),
+            ("ecdsa-sha2-nistp521", 133, false),
+            ("sk-ecdsa-sha2-nistp256@openssh.com", 65, false),
+        ] {
+            let fields = encode_strings(&[b"curve", &vec![4; length]]);
+            let point = read_point(kind.as_bytes(), &fields);
+            assert_eq!(point.is_some(), is_supported, "{kind}, {length}");
+        }
     }
 
     #[test]
     fn rejects_truncated_response() {
-        let sign_response = signature(&[1; 32], &[2; 32]);
+        let sign_response = signature(EcdsaP256, &[1; 32], &[2; 32]);
         assert!(
-            (0..sign_response.len()).all(|end| read_signature(&sign_response[..end]).is_none())
+            (0..sign_response.len())
+                .all(|end| read_signature(EcdsaP256, &sign_response[..end]).is_none())
         );
         let list_response = [
             &[0, 0, 0, 1],
-            &encode_strings(&[&encode_strings(&[P256, CURVE, &[4; 65]]), b"card"])[..],
+            &encode_strings(&[&encode_key(EcdsaP256, &[4; 65]), b"card"])[..],
         ]
         .concat();
         assert_eq!(

@@ -93,12 +93,14 @@ impl PodCa {
 
 #[cfg(test)]
 mod tests {
+    use gatepass_algorithm::KeyAlgorithm;
+
     use super::*;
 
     #[test]
     fn rejects_user_ca_as_pod_ca() {
         const NOW: Timestamp = Timestamp::from_unix(1_790_000_000);
-        let ca = pki::generate_ca("users", &[], NOW).unwrap();
+        let ca = pki::generate_ca(KeyAlgorithm::DEFAULT, "users", &[], NOW).unwrap();
         let user_ca = CaCertificate::from_pem(&ca.pem(), NOW).unwrap();
         let result = PodCa::new(
             &ca.pem(),

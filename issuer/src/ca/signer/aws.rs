@@ -2,10 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use aws_lc_rs::digest::{SHA256, digest};
 use axum::http::Request;
 use data_encoding::BASE64;
 use futures_util::future::BoxFuture;
+use gatepass_algorithm::KeyAlgorithm;
 use object_store::aws::{AwsAuthorizer, AwsCredential};
 use reqwest::RequestBuilder;
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE};
@@ -15,10 +15,12 @@ use tower::BoxError;
 use url::Url;
 use url::form_urlencoded::Serializer;
 
-use super::key_service::{CredentialCache, KeyService, json_string, read_token, response_body};
+use super::key_service::{
+    CredentialCache, KeyService, PublicKey, json_string, read_token, response_body,
+};
 use crate::https;
 
-/// An ECC_NIST_P256 key in AWS KMS.
+/// An ECC_NIST_P256 or ECC_NIST_P384 key in AWS KMS.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
@@ -230,13 +232,18 @@ impl KeyService for Client {
 
     fn sign<'a>(
         &'a self,
-        _: &'a [u8],
+        key: &'a PublicKey,
         message: &'a [u8],
     ) -> BoxFuture<'a, Result<Vec<u8>, BoxError>> {
         // Send a digest: KMS limits messages to 4096 bytes, which a certificate with many groups
         // exceeds.
-        let message = BASE64.encode(digest(&SHA256, message).as_ref());
-        let body = json!({"Message": message, "MessageType": "DIGEST", "SigningAlgorithm": "ECDSA_SHA_256"});
+        let message = BASE64.encode(key.algorithm.digest(message).as_ref());
+        let algorithm = match key.algorithm {
+            KeyAlgorithm::EcdsaP256 => "ECDSA_SHA_256",
+            KeyAlgorithm::EcdsaP384 => "ECDSA_SHA_384",
+        };
+        let body =
+            json!({"Message": message, "MessageType": "DIGEST", "SigningAlgorithm": algorithm});
         Box::pin(self.call("Sign", body, "/Signature"))
     }
 }

@@ -1,3 +1,4 @@
+use gatepass_algorithm::KeyAlgorithm;
 use gatepass_core::flows::exchange::Validity;
 use gatepass_core::timestamp::Timestamp;
 use x509_cert::Certificate;
@@ -15,6 +16,7 @@ use crate::ca::pki;
 #[derive(Clone, Debug)]
 pub struct CaCertificate {
     pub(super) name: Name,
+    pub(super) algorithm: KeyAlgorithm,
     pub(super) key_id: OctetString,
     /// The PEM chain between a client certificate and the root that the API server trusts.
     pub(super) intermediates: String,
@@ -26,7 +28,9 @@ pub struct CaCertificate {
 pub enum LoadError {
     #[error("the certificate is not a PEM-encoded X.509 certificate or chain")]
     Certificate,
-    #[error("the key is not a P-256 private key in PEM (PKCS#8 or SEC 1)")]
+    #[error("the certificate's key is not supported: use a CA with an ECDSA P-256 or P-384 key")]
+    UnsupportedAlgorithm,
+    #[error("the key is not a P-256 or P-384 private key in PEM (PKCS#8 or SEC 1)")]
     Key,
     #[error("the key does not match the certificate")]
     KeyMismatch,
@@ -54,6 +58,8 @@ impl CaCertificate {
         }
 
         let key = tbs.subject_public_key_info();
+        let algorithm = KeyAlgorithm::of_point(key.subject_public_key.raw_bytes())
+            .ok_or(LoadError::UnsupportedAlgorithm)?;
         let key_id = match extension::<SubjectKeyIdentifier>(ca)? {
             Some(id) => id.0,
             None => key_id(key).map_err(|_| LoadError::Certificate)?,
@@ -71,6 +77,7 @@ impl CaCertificate {
 
         Ok(Self {
             name: tbs.subject().clone(),
+            algorithm,
             key_id,
             intermediates,
             validity,

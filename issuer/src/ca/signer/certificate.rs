@@ -2,11 +2,11 @@
 
 use aws_lc_rs::digest::{SHA256, digest};
 use aws_lc_rs::rand::{self, SystemRandom};
-use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair};
+use aws_lc_rs::signature::EcdsaKeyPair;
 use data_encoding::HEXLOWER;
 use der::asn1::{Any, BitString, OctetString, SetOfVec, Utf8StringRef};
 use der::oid::db::rfc4519::{COMMON_NAME, ORGANIZATION_NAME};
-use der::oid::db::rfc5912::{ECDSA_WITH_SHA_256, ID_KP_CLIENT_AUTH};
+use der::oid::db::rfc5912::ID_KP_CLIENT_AUTH;
 use der::oid::{AssociatedOid, ObjectIdentifier};
 use der::pem::{LineEnding, encode_string};
 use der::{DateTime, Encode, Sequence};
@@ -33,7 +33,7 @@ use super::{CaCertificate, SignError, SignedCertificate};
 pub(super) struct Draft<'a> {
     ca: &'a CaCertificate,
     tbs: TbsCertificate,
-    /// The bytes to sign, with ECDSA and SHA-256.
+    /// The bytes to sign, with the CA's algorithm.
     pub(super) to_be_signed: Vec<u8>,
 }
 
@@ -87,7 +87,7 @@ impl CaCertificate {
         let draft = self.draft_with_subject(approved, subject.into(), None)?;
 
         let to_error = |_| SignError("failed to generate or use a throwaway signing key".into());
-        let key = EcdsaKeyPair::generate(&ECDSA_P256_SHA256_ASN1_SIGNING).map_err(to_error)?;
+        let key = EcdsaKeyPair::generate(self.algorithm.der_signing()).map_err(to_error)?;
         let signature = key
             .sign(&SystemRandom::new(), &draft.to_be_signed)
             .map_err(to_error)?;
@@ -128,7 +128,10 @@ impl CaCertificate {
         let tbs = TbsCertificate {
             version: Version::V3,
             serial_number: SerialNumber::new(&serial)?,
-            signature: ecdsa_with_sha256(),
+            signature: AlgorithmIdentifierOwned {
+                oid: self.algorithm.signature_oid(),
+                parameters: None,
+            },
             issuer: self.name.clone(),
             validity: Validity::new(
                 time(approved.validity().not_before)?,
@@ -152,8 +155,8 @@ impl Draft<'_> {
     pub(super) fn finish(self, signature: &[u8]) -> Result<SignedCertificate, SignError> {
         let serial = HEXLOWER.encode(self.tbs.serial_number.as_bytes());
         let certificate = Asn1Certificate {
+            algorithm: self.tbs.signature.clone(),
             tbs: self.tbs,
-            algorithm: ecdsa_with_sha256(),
             signature: BitString::from_bytes(signature)?,
         };
 
@@ -192,13 +195,6 @@ fn rdn(oid: ObjectIdentifier, value: &str) -> der::Result<RelativeDistinguishedN
 pub(super) fn key_id(key: &SubjectPublicKeyInfoOwned) -> der::Result<OctetString> {
     let digest = digest(&SHA256, key.subject_public_key.raw_bytes());
     OctetString::new(&digest.as_ref()[..20])
-}
-
-fn ecdsa_with_sha256() -> AlgorithmIdentifierOwned {
-    AlgorithmIdentifierOwned {
-        oid: ECDSA_WITH_SHA_256,
-        parameters: None,
-    }
 }
 
 fn extension<T: AssociatedOid + Encode>(critical: bool, value: &T) -> der::Result<Extension> {

@@ -5,8 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1, ParsedPublicKey};
 use futures_util::future::BoxFuture;
+use gatepass_algorithm::{KeyAlgorithm, is_signed_by};
 use gatepass_core::encoding::escape::sanitize;
 use gatepass_core::refusal::Refusal;
 use gatepass_core::timestamp::Timestamp;
@@ -24,11 +24,24 @@ use super::CaCertificate;
 use crate::ca::pki;
 use crate::https::error_chain;
 
-/// The length of an uncompressed P-256 point, which forms the end of the key's
-/// SubjectPublicKeyInfo.
-const POINT_LEN: usize = 65;
+/// The public half of a key in a service.
+pub(crate) struct PublicKey {
+    pub(super) algorithm: KeyAlgorithm,
+    /// The uncompressed point.
+    pub(super) point: Vec<u8>,
+}
 
-/// A service that signs with a non-exportable P-256 key.
+impl PublicKey {
+    /// Parses an uncompressed point, or a SubjectPublicKeyInfo in DER, which ends with one.
+    fn parse(key: &[u8]) -> Result<Self, &'static str> {
+        let algorithm =
+            KeyAlgorithm::of_public_key(key).ok_or("the key is not ECDSA with P-256 or P-384")?;
+        let point = key[key.len().saturating_sub(algorithm.point_len())..].to_vec();
+        Ok(Self { algorithm, point })
+    }
+}
+
+/// A service that signs with a non-exportable key.
 pub(crate) trait KeyService: Debug + Send + Sync {
     /// The name to show in messages.
     fn name(&self) -> &'static str;
@@ -42,11 +55,10 @@ pub(crate) trait KeyService: Debug + Send + Sync {
     /// The public key: an uncompressed point, or SubjectPublicKeyInfo in DER.
     fn public_key(&self) -> BoxFuture<'_, Result<Vec<u8>, BoxError>>;
 
-    /// Signs `message` with ECDSA and SHA-256, and returns the signature in DER. `point` is the
-    /// public key.
+    /// Signs `message` with the algorithm of `key`, and returns the signature in DER.
     fn sign<'a>(
         &'a self,
-        point: &'a [u8],
+        key: &'a PublicKey,
         message: &'a [u8],
     ) -> BoxFuture<'a, Result<Vec<u8>, BoxError>>;
 }
@@ -58,15 +70,14 @@ pub(super) async fn verified_signature(
     message: &[u8],
 ) -> Result<Vec<u8>, Refusal> {
     with_timeout(service, async {
-        let public_key = ParsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, key)
-            .map_err(|_| "the key is not ECDSA with P-256")?;
-        let signature = service.sign(point(key), message).await?;
+        let signature = service.sign(&PublicKey::parse(key)?, message).await?;
         // If the service signed with the wrong key, fail here, so that the plugin does not replace
         // a working certificate with a broken one.
-        public_key.verify_sig(message, &signature).map_err(|_| {
-            "the signing key does not match the CA certificate; check the key and \
-                certificate under `signer`"
-        })?;
+        if !is_signed_by(key, message, &signature) {
+            let problem = "the signing key does not match the CA certificate; check the key and \
+                certificate under `signer`";
+            return Err(problem.into());
+        }
         Ok(signature)
     })
     .await
@@ -86,10 +97,6 @@ async fn with_timeout<T>(
     })
 }
 
-fn point(key: &[u8]) -> &[u8] {
-    &key[key.len().saturating_sub(POINT_LEN)..]
-}
-
 #[derive(PartialEq)]
 pub(crate) enum KeyMatch {
     Same,
@@ -104,8 +111,9 @@ pub(crate) async fn compare_key(service: &dyn KeyService, pem: &str, now: Timest
         return KeyMatch::Unknown;
     };
 
+    let is_certified = |key: PublicKey| ca.public_key().ends_with(&key.point);
     match with_timeout(service, service.public_key()).await {
-        Ok(key) if point(&key) == point(ca.public_key()) => KeyMatch::Same,
+        Ok(key) if PublicKey::parse(&key).is_ok_and(is_certified) => KeyMatch::Same,
         Ok(_) => KeyMatch::Different,
         Err(_) => KeyMatch::Unknown,
     }
@@ -119,22 +127,22 @@ pub(crate) async fn create_ca(
 ) -> Result<String, BoxError> {
     /// Adapts a key service to rcgen. rcgen signs synchronously, so this type must not be used on
     /// the runtime's worker threads.
-    struct RcgenKey(Arc<dyn KeyService>, Vec<u8>);
+    struct RcgenKey(Arc<dyn KeyService>, PublicKey);
 
     impl rcgen::PublicKeyData for RcgenKey {
         fn der_bytes(&self) -> &[u8] {
-            point(&self.1)
+            &self.1.point
         }
 
         fn algorithm(&self) -> &'static rcgen::SignatureAlgorithm {
-            &rcgen::PKCS_ECDSA_P256_SHA256
+            pki::rcgen_algorithm(self.1.algorithm)
         }
     }
 
     impl rcgen::SigningKey for RcgenKey {
         fn sign(&self, message: &[u8]) -> Result<Vec<u8>, rcgen::Error> {
             let signature =
-                Handle::current().block_on(verified_signature(&*self.0, &self.1, message));
+                Handle::current().block_on(verified_signature(&*self.0, &self.1.point, message));
             signature.map_err(|_| rcgen::Error::RemoteKeyError)
         }
     }
@@ -143,6 +151,8 @@ pub(crate) async fn create_ca(
     // Sign a test message first, to report why signing fails: rcgen's `RemoteKeyError` cannot carry
     // the cause.
     verified_signature(&*service, &key, b"gatepass: a trial").await?;
+
+    let key = PublicKey::parse(&key)?;
     let ca = tokio::task::spawn_blocking(move || {
         pki::self_signed_ca(RcgenKey(service, key), &name, &[ClientAuth], now)
     });

@@ -3,9 +3,9 @@
 use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 
-use aws_lc_rs::digest::{SHA256, digest};
 use data_encoding::BASE64;
 use futures_util::future::BoxFuture;
+use gatepass_algorithm::KeyAlgorithm;
 use reqwest::RequestBuilder;
 use rustls::pki_types::SubjectPublicKeyInfoDer;
 use rustls::pki_types::pem::PemObject as _;
@@ -14,10 +14,12 @@ use serde_json::{Value, json};
 use tower::BoxError;
 use zeroize::Zeroizing;
 
-use super::key_service::{CredentialCache, KeyService, json_string, read_token, response_body};
+use super::key_service::{
+    CredentialCache, KeyService, PublicKey, json_string, read_token, response_body,
+};
 use crate::https;
 
-/// An ecdsa-p256 key in the transit engine of Vault or OpenBao.
+/// An ecdsa-p256 or ecdsa-p384 key in the transit engine of Vault or OpenBao.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
@@ -139,19 +141,29 @@ impl KeyService for Client {
                 .await?;
             let key = SubjectPublicKeyInfoDer::from_pem_slice(pem.as_bytes());
             Ok(key
-                .map_err(|_| "the key's type is not ecdsa-p256")?
+                .map_err(|_| "the key's type is not ecdsa-p256 or ecdsa-p384")?
                 .to_vec())
         })
     }
 
     fn sign<'a>(
         &'a self,
-        _: &'a [u8],
+        key: &'a PublicKey,
         message: &'a [u8],
     ) -> BoxFuture<'a, Result<Vec<u8>, BoxError>> {
         Box::pin(async {
-            let input = BASE64.encode(digest(&SHA256, message).as_ref());
-            let body = json!({"input": input, "prehashed": true, "hash_algorithm": "sha2-256", "key_version": self.vault.version});
+            let input = BASE64.encode(key.algorithm.digest(message).as_ref());
+            let hash = match key.algorithm {
+                KeyAlgorithm::EcdsaP256 => "sha2-256",
+                KeyAlgorithm::EcdsaP384 => "sha2-384",
+            };
+            let body = json!({
+                "input": input,
+                "prehashed": true,
+                "hash_algorithm": hash,
+                "key_version": self.vault.version,
+            });
+
             // The signature is base64 with a prefix such as `vault:v1:`.
             let signature = self.call("sign", Some(body), "/data/signature").await?;
             Ok(BASE64.decode(signature.rsplit(':').next().unwrap_or_default().as_bytes())?)

@@ -7,9 +7,9 @@ use gatepass_core::cluster::Cluster;
 use gatepass_core::policy::authorize::BREAK_GLASS_GROUP;
 use k8s_openapi::api::authorization::v1::SubjectRulesReviewStatus;
 use url::Url;
-use x509_parser::pem::Pem;
 
 use super::{CheckResult, connect};
+use crate::ca::pki::public_keys;
 use crate::commands::impersonation_probe;
 use crate::config::Configuration;
 use crate::kubernetes::store;
@@ -96,13 +96,6 @@ fn check_kit(kit: &Kit, url: &str, serving_keys: &[Vec<u8>]) -> CheckResult {
          may fail on a machine without a current context. Replace the kit: see \
          docs/keys.md#serving-certificate"
     ))
-}
-
-fn public_keys(bundle: &str) -> Vec<Vec<u8>> {
-    Pem::iter_from_buffer(bundle.as_bytes())
-        .map_while(Result::ok)
-        .filter_map(|block| Some(block.parse_x509().ok()?.public_key().raw.to_vec()))
-        .collect()
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use clap::Parser as _;
+use gatepass_algorithm::KeyAlgorithm;
 
 use super::*;
 use crate::ca::pki;
@@ -349,7 +350,9 @@ async fn key_service_takes_no_certificate_of_another_key() {
     let fixture = Fixture::new();
     let read = |name| std::fs::read_to_string(fixture.path(name)).unwrap();
     let retired = read("ca.crt");
-    let own = crate::ca::pki::generate_ca("own", &[], NOW).unwrap().pem();
+    let own = crate::ca::pki::generate_ca(KeyAlgorithm::DEFAULT, "own", &[], NOW)
+        .unwrap()
+        .pem();
     let mut config: serde_json::Value = serde_saphyr::from_str(&read("issuer.yaml")).unwrap();
     config["signer"] =
         serde_json::json!({"agent": {"certificate": "ca.crt", "socket": "s", "key": "a"}});
@@ -402,7 +405,7 @@ async fn keeps_warning_about_certificates_that_only_a_restart_replaces() {
         std::fs::set_permissions(path, Permissions::from_mode(0o600)).unwrap();
     };
     let install_certificate = |fixture: &Fixture, created_at| {
-        let ca = pki::generate_ca("shared", &[], created_at).unwrap();
+        let ca = pki::generate_ca(KeyAlgorithm::DEFAULT, "shared", &[], created_at).unwrap();
         write_secret(fixture.path("shared.crt"), ca.pem());
         write_secret(fixture.path("shared.key"), ca.key().serialize_pem());
     };

@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use gatepass_algorithm::KeyAlgorithm;
 use gatepass_core::cluster::TrustedKeys;
 use gatepass_core::timestamp::Timestamp;
 use serde::Deserialize;
@@ -80,7 +81,7 @@ pub(in crate::config) struct Signer {
 pub struct FileSigner {
     /// Path to the PEM CA certificate, optionally followed by intermediates.
     pub certificate: File,
-    /// Path to the CA's P-256 private key in PEM.
+    /// Path to the CA's P-256 or P-384 private key in PEM.
     pub key: File,
 }
 
@@ -191,6 +192,17 @@ impl SignerConfig {
             .read(Path::new(""), FileKind::SignerCertificates)
             .map_err(InvalidSetting::without_key)?;
         Ok(reloaded)
+    }
+
+    /// Reads the signing key's algorithm from the certificate file, before the configured files
+    /// have been read.
+    pub(crate) fn read_algorithm(&self, directory: &Path) -> Option<KeyAlgorithm> {
+        let mut signer = self.clone();
+        let file = &mut signer.certificates;
+        file.read(directory, FileKind::SignerCertificates).ok()?;
+
+        let (_, pems, current_index) = signer.certificates();
+        pki::key_algorithm(&pems[current_index])
     }
 
     /// Returns the certificate file's path, the PEM of each section, and the index of the signing
@@ -391,7 +403,9 @@ mod tests {
         let sections = sections.map(|header| {
             format!(
                 "{header}\r\n{}",
-                pki::generate_ca("ca", &[], NOW).unwrap().pem()
+                pki::generate_ca(KeyAlgorithm::DEFAULT, "ca", &[], NOW)
+                    .unwrap()
+                    .pem()
             )
         });
         signer.files()[0].1.text = sections.concat().into();
@@ -435,7 +449,11 @@ mod tests {
     fn key_service_without_a_section_trusts_one_key() {
         let mut signer =
             parse(&json!({"agent": {"certificate": "ca.crt", "socket": "s"}})).unwrap();
-        let pems = ["own", "retired"].map(|name| pki::generate_ca(name, &[], NOW).unwrap().pem());
+        let pems = ["own", "retired"].map(|name| {
+            pki::generate_ca(KeyAlgorithm::DEFAULT, name, &[], NOW)
+                .unwrap()
+                .pem()
+        });
         signer.files()[0].1.text = pems.concat().into();
 
         let trust = signer.trusted_keys(Duration::from_mins(10), NOW).unwrap();
@@ -448,7 +466,11 @@ mod tests {
     fn names_every_ca_during_a_rotation() {
         let mut signer =
             parse(&json!({"file": {"certificate": "ca.crt", "key": "ca.key"}})).unwrap();
-        let pems = ["new", "old"].map(|name| pki::generate_ca(name, &[], NOW).unwrap().pem());
+        let pems = ["new", "old"].map(|name| {
+            pki::generate_ca(KeyAlgorithm::DEFAULT, name, &[], NOW)
+                .unwrap()
+                .pem()
+        });
         signer.files()[0].1.text = pems.concat().into();
         let subjects = pems.map(|pem| {
             let chain = Certificate::load_pem_chain(pem.as_bytes()).unwrap();

@@ -1,5 +1,6 @@
 //! Which settings are reported before their certificates expire.
 
+use gatepass_algorithm::KeyAlgorithm;
 use serde_json::json;
 
 use super::*;
@@ -38,7 +39,13 @@ fn reports_certificates_in_the_last_tenth_of_their_lifetime() {
 #[test]
 fn old_ca_matters_only_in_a_chain() {
     let fixture = Fixture::new();
-    let old_ca = pki::generate_ca("old", &[], NOW.add_seconds(-9 * YEAR)).unwrap();
+    let old_ca = pki::generate_ca(
+        KeyAlgorithm::DEFAULT,
+        "old",
+        &[],
+        NOW.add_seconds(-9 * YEAR),
+    )
+    .unwrap();
 
     for name in ["ca.crt", "serving-ca.crt", "webhook-ca.crt", "webhooks.crt"] {
         let file = fixture.dir.path().join(name);
@@ -55,7 +62,13 @@ fn reports_the_client_certificate_that_the_kubeconfig_depends_on() {
     fixture.yaml = fixture
         .yaml
         .replace("# kubeconfig: FILE", "kubeconfig: api.kubeconfig #");
-    let old = pki::generate_ca("old", &[], NOW.add_seconds(-9 * YEAR)).unwrap();
+    let old = pki::generate_ca(
+        KeyAlgorithm::DEFAULT,
+        "old",
+        &[],
+        NOW.add_seconds(-9 * YEAR),
+    )
+    .unwrap();
     std::fs::write(fixture.dir.path().join("old.crt"), old.pem()).unwrap();
     let data = data_encoding::BASE64.encode(old.pem().as_bytes());
 

@@ -1,5 +1,6 @@
 //! `listen.proxyProtocol` and `listen.terminatingProxy`.
 
+use gatepass_algorithm::KeyAlgorithm;
 use serde_json::json;
 
 use super::*;
@@ -21,7 +22,9 @@ fn clients_get_public_ca_and_replicas_backend_ca() {
     let fixture = Fixture::new();
     let path = |name| fixture.dir.path().join(name);
     let backend_ca = std::fs::read_to_string(path("serving-ca.crt")).unwrap();
-    let public_ca = pki::generate_ca("public", &[], NOW).unwrap().pem();
+    let public_ca = pki::generate_ca(KeyAlgorithm::DEFAULT, "public", &[], NOW)
+        .unwrap()
+        .pem();
     std::fs::write(path("public.crt"), &public_ca).unwrap();
     for (file, expected) in [(None, None), (Some("public.crt"), Some(public_ca))] {
         let change = |config: &mut Value| {

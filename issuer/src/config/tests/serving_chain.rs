@@ -1,5 +1,6 @@
 //! What `check` reports about a supplied serving certificate and its CAs.
 
+use gatepass_algorithm::KeyAlgorithm;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use serde_json::json;
 
@@ -48,8 +49,15 @@ impl Supplied {
     /// `chain` follows the leaf. If `authority` is empty, that setting is omitted.
     fn new(signer: &Ca, chain: &[&Ca], authority: &[&Ca]) -> Self {
         let usage = rcgen::ExtendedKeyUsagePurpose::ServerAuth;
-        let leaf =
-            pki::issue_certificate(signer, "leaf", &["localhost"], usage, (NOW, day(20))).unwrap();
+        let leaf = pki::issue_certificate(
+            KeyAlgorithm::DEFAULT,
+            signer,
+            "leaf",
+            &["localhost"],
+            usage,
+            (NOW, day(20)),
+        )
+        .unwrap();
         let bundle = |cas: &[&Ca]| cas.iter().map(|ca| ca.pem()).collect::<String>();
 
         let fixture = Fixture::new();

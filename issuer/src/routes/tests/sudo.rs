@@ -721,7 +721,7 @@ async fn retired_key_only_lists_requests() {
         alice.request_role("admin").await,
         alice.request_role("debug").await,
     );
-    let [.., overlap, remove] = issuer.rotation_steps();
+    let [.., overlap, remove] = issuer.rotation_steps(KeyAlgorithm::DEFAULT);
     issuer.load_keys(&overlap, |_| {});
     alice.request_token(&granted).await.assert_issued();
 

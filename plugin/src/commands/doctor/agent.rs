@@ -79,7 +79,7 @@ fn describe_key(key: &Key) -> CheckResult {
         "is not supported: FIDO keys can sign only for SSH. Use the device's PIV application".into()
     } else {
         format!(
-            "is not supported: its type is {}, but ECDSA P-256 is required",
+            "is not supported: its type is {}, but ECDSA P-256 or P-384 is required",
             Escaped(&key.kind)
         )
     };

@@ -5,8 +5,8 @@
 //! MAC key is not enough to forge a token. The prefix ensures that the signed bytes can never be
 //! parsed as a certificate.
 
-use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1, ParsedPublicKey};
 use data_encoding::BASE64URL_NOPAD;
+use gatepass_algorithm::is_signed_by;
 use gatepass_api::Token;
 use gatepass_api::gateway::BEARER_TOKEN_PREFIX;
 use serde::{Deserialize, Serialize};
@@ -29,7 +29,7 @@ struct BearerClaims {
 pub struct UnsignedBearerToken(String);
 
 impl UnsignedBearerToken {
-    /// The bytes to sign, with ECDSA and SHA-256.
+    /// The bytes that the CA signs.
     pub fn message(&self) -> &[u8] {
         self.0.as_bytes()
     }
@@ -70,8 +70,7 @@ impl Cluster {
 
         let signature = BASE64URL_NOPAD.decode(signature.as_bytes()).ok()?;
         let signing_keys = SigningKeys::with_ca(self, marker_key, |key| {
-            ParsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, key)
-                .is_ok_and(|key| key.verify_sig(message.as_bytes(), &signature).is_ok())
+            is_signed_by(key, message.as_bytes(), &signature)
         })?;
 
         claims.into_credential(ProofKind::BearerToken, scope, signing_keys)

@@ -5,14 +5,15 @@ use std::collections::BTreeMap;
 
 use aws_lc_rs::digest::{SHA256, digest};
 use data_encoding::HEXLOWER;
+use gatepass_algorithm::KeyAlgorithm;
 use gatepass_api::revocation::CREDENTIAL_ID_PREFIX;
 use gatepass_api::{GROUP_PREFIX, Marker};
 use gatepass_break_glass::certificate::USER_PREFIX;
-use p256::ecdsa::Signature;
 use serde::{Deserialize, Serialize};
 use x509_cert::der::asn1::{BitString, Utf8StringRef};
 use x509_cert::der::oid::ObjectIdentifier;
 use x509_cert::der::{Any, Decode as _, Encode as _};
+use x509_cert::spki::AlgorithmIdentifierOwned;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::oid_registry::{OID_X509_COMMON_NAME, OID_X509_ORGANIZATION_NAME};
 use x509_parser::prelude::FromDer as _;
@@ -134,10 +135,8 @@ impl Cluster {
         if !is_canonical(der) {
             return None;
         }
-        let signing_keys = SigningKeys::with_ca(self, marker_key, |key| {
-            SubjectPublicKeyInfo::from_der(key)
-                .is_ok_and(|(_, key)| certificate.verify_signature(Some(&key)).is_ok())
-        })?;
+        let signing_keys =
+            SigningKeys::with_ca(self, marker_key, |key| is_issued_by(&certificate, key))?;
 
         let ids = CredentialIds::new(der);
         let claims = GatewayClaims {
@@ -255,6 +254,19 @@ fn has_placeholder_name(der: &[u8]) -> bool {
     })
 }
 
+/// Whether `key`, a SubjectPublicKeyInfo, has signed the certificate with its own algorithm. With
+/// another hash function, [`with_negated_signature`] would compute on the wrong curve.
+fn is_issued_by(certificate: &X509Certificate<'_>, key: &[u8]) -> bool {
+    let Ok((_, key)) = SubjectPublicKeyInfo::from_der(key) else {
+        return false;
+    };
+
+    let signature_oid = certificate.signature_algorithm.algorithm.as_bytes();
+    let has_own_algorithm = KeyAlgorithm::of_point(&key.subject_public_key.data)
+        .is_some_and(|algorithm| algorithm.signature_oid().as_bytes() == signature_oid);
+    has_own_algorithm && certificate.verify_signature(Some(&key)).is_ok()
+}
+
 /// Whether the fields outside the signed part of the certificate have the encoding that issuers
 /// use. An attacker could otherwise re-encode them to change the credential ID and evade a
 /// revocation.
@@ -275,13 +287,32 @@ pub(super) fn credential_id(der: &[u8]) -> String {
 /// cannot reject either form.
 pub(super) fn with_negated_signature(der: &[u8]) -> Option<Vec<u8>> {
     let mut fields = Vec::<Any>::from_der(der).ok()?;
-    let signature_field = fields.last_mut()?;
+    let [_, algorithm_field, signature_field] = &mut fields[..] else {
+        return None;
+    };
+    let identifier: AlgorithmIdentifierOwned = algorithm_field.decode_as().ok()?;
+    let algorithm = KeyAlgorithm::find(|algorithm| algorithm.signature_oid() == identifier.oid)?;
     let bits: BitString = signature_field.decode_as().ok()?;
-    let (r, s) = Signature::from_der(bits.as_bytes()?).ok()?.split_scalars();
 
-    let negated = Signature::from_scalars(r, -s).ok()?.to_der();
-    let negated_bits = BitString::from_bytes(negated.as_bytes()).ok()?;
+    let negated_bits = BitString::from_bytes(&negate(algorithm, bits.as_bytes()?)?).ok()?;
     *signature_field = Any::encode_from(&negated_bits).ok()?;
 
     fields.to_der().ok()
+}
+
+fn negate(algorithm: KeyAlgorithm, signature: &[u8]) -> Option<Vec<u8>> {
+    match algorithm {
+        KeyAlgorithm::EcdsaP256 => {
+            use p256::ecdsa::Signature;
+            let (r, s) = Signature::from_der(signature).ok()?.split_scalars();
+            let negated = Signature::from_scalars(r, -s).ok()?;
+            Some(negated.to_der().as_bytes().to_vec())
+        }
+        KeyAlgorithm::EcdsaP384 => {
+            use p384::ecdsa::Signature;
+            let (r, s) = Signature::from_der(signature).ok()?.split_scalars();
+            let negated = Signature::from_scalars(r, -s).ok()?;
+            Some(negated.to_der().as_bytes().to_vec())
+        }
+    }
 }

@@ -1,5 +1,7 @@
 use std::time::Duration;
 
+use aws_lc_rs::digest::{Digest, SHA256, SHA384, digest};
+use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair};
 use rcgen::{
     BasicConstraints, CertificateParams, CustomExtension, DnType, IsCa, Issuer, KeyPair,
     PublicKeyData as _,
@@ -24,7 +26,11 @@ pub(super) struct Fixture {
 }
 
 pub(super) fn fixture() -> Fixture {
-    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
+    fixture_with(&rcgen::PKCS_ECDSA_P256_SHA256)
+}
+
+fn fixture_with(algorithm: &'static rcgen::SignatureAlgorithm) -> Fixture {
+    let key = KeyPair::generate_for(algorithm).expect("a key");
     let public_key = key.subject_public_key_info();
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -308,10 +314,18 @@ fn open_requests_outlive_only_scheduled_end_of_trust() {
 
 #[test]
 fn revocation_matches_both_forms_of_a_signature() {
-    let local = fixture();
-    let token = unscoped_token(&local);
+    for algorithm in [
+        &rcgen::PKCS_ECDSA_P256_SHA256,
+        &rcgen::PKCS_ECDSA_P384_SHA384,
+    ] {
+        assert_revocation_matches_both_forms(&fixture_with(algorithm));
+    }
+}
+
+fn assert_revocation_matches_both_forms(local: &Fixture) {
+    let token = unscoped_token(local);
     let der = BASE64URL_NOPAD.decode(token.as_bytes()).expect("base64url");
-    let negated = certificate::with_negated_signature(&der).expect("ECDSA with P-256");
+    let negated = certificate::with_negated_signature(&der).expect("ECDSA");
     let forms = [der, negated].map(|der| {
         let as_certificate = local.cluster.authenticate_certificate(&der);
         let as_token = local
@@ -336,6 +350,41 @@ fn revocation_matches_both_forms_of_a_signature() {
             );
         }
     }
+}
+
+/// A P-256 key that signs with SHA-384, of which ECDSA uses the first 32 bytes.
+struct WithSha384<'a>(&'a KeyPair);
+
+impl rcgen::PublicKeyData for WithSha384<'_> {
+    fn der_bytes(&self) -> &[u8] {
+        self.0.der_bytes()
+    }
+
+    fn algorithm(&self) -> &'static rcgen::SignatureAlgorithm {
+        &rcgen::PKCS_ECDSA_P384_SHA384
+    }
+}
+
+impl rcgen::SigningKey for WithSha384<'_> {
+    fn sign(&self, message: &[u8]) -> Result<Vec<u8>, rcgen::Error> {
+        let pkcs8 = self.0.serialize_der();
+        let key = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, &pkcs8).unwrap();
+        let hash = digest(&SHA384, message);
+        let hash = Digest::import_less_safe(&hash.as_ref()[..32], &SHA256).unwrap();
+        Ok(key.sign_digest(&hash).unwrap().as_ref().to_vec())
+    }
+}
+
+#[test]
+fn rejects_certificate_whose_hash_belongs_to_another_curve() {
+    let local = fixture();
+    let context = context_json(json!(null));
+    let params = certificate_params(&local.cluster, &[(CONTEXT_OID, &context, false)]);
+    let ca = Issuer::new(CertificateParams::default(), WithSha384(local.ca.key()));
+    let certificate = params.signed_by(local.ca.key(), &ca).unwrap();
+
+    let result = local.cluster.authenticate_certificate(certificate.der());
+    assert!(matches!(result, Err(CredentialError::UnknownCertificate)));
 }
 
 /// A gateway token of `deploy`, who is in the group `dev`.

@@ -26,12 +26,14 @@ fn error_after(change: impl FnOnce(&mut CertReq)) -> Option<Error> {
 
 #[test]
 fn extracts_public_key() {
-    let key = CsrKey::P256.generate();
-    let verified = verify(&pem(&csr_der(&key))).unwrap();
-    assert_eq!(
-        verified.key().to_der().unwrap(),
-        rcgen::PublicKeyData::subject_public_key_info(&key)
-    );
+    for kind in [CsrKey::P256, CsrKey::P384] {
+        let key = kind.generate();
+        let verified = verify(&pem(&csr_der(&key))).unwrap();
+        assert_eq!(
+            verified.key().to_der().unwrap(),
+            rcgen::PublicKeyData::subject_public_key_info(&key)
+        );
+    }
 }
 
 #[test]
@@ -40,15 +42,22 @@ fn accepts_crlf_line_endings() {
 }
 
 #[test]
-fn rejects_keys_other_than_p256() {
-    for kind in [CsrKey::P384, CsrKey::Ed25519, CsrKey::Rsa2048] {
-        assert_eq!(verify(&csr(kind)).err(), Some(Error::NotP256), "{kind:?}");
+fn rejects_keys_other_than_p256_and_p384() {
+    let p521 = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P521_SHA512).unwrap();
+    assert_eq!(error_for(&csr_der(&p521)), Some(Error::UnsupportedKey));
+
+    for kind in [CsrKey::Ed25519, CsrKey::Rsa2048] {
+        assert_eq!(
+            verify(&csr(kind)).err(),
+            Some(Error::UnsupportedKey),
+            "{kind:?}"
+        );
     }
 }
 
 #[test]
 fn rejects_compressed_or_wrong_length_points() {
-    for point in [&[2; 33][..], &[4; 64], &[4; 66], &[6; 65], &[0]] {
+    for point in [&[2; 33][..], &[4; 64], &[4; 66], &[4; 97], &[6; 65], &[0]] {
         let error = error_after(|request| {
             request.info.public_key.subject_public_key = BitString::from_bytes(point).unwrap();
         });

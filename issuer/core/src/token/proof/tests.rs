@@ -4,29 +4,39 @@ use serde_json::json;
 
 use super::*;
 
-/// Uses the example key of RFC 7517 appendix A.1. The thumbprint and nonce were computed
-/// independently (with Python's hashlib).
+/// The vectors of PROTOCOL.md. The thumbprints and nonces were computed independently (with
+/// Python's hashlib).
 #[test]
-fn commitment_matches_test_vector() {
-    let (x, y) = (
-        "MKBCTNIcKUSDii11ySs3526iDZ8AiTo7Tu6KPAqv7D4",
-        "4Etl6SRW2YiLUrN5vfvVHuhp7x8PxltmWWlbbM4IFyM",
-    );
-    let point = [vec![4], unb64(x), unb64(y)].concat();
-    let thumbprint = thumbprint(&point);
-    assert_eq!(thumbprint, "cn-I_WNMClehiVp51i_0VpOENW1upEerA8sEam5hn-s");
-    let random: [u8; 24] = std::array::from_fn(|i| u8::try_from(i).unwrap());
-    let proof = VerifiedProof {
-        thumbprint,
-        point,
-        salt: Salt::new(1_790_000_000, random),
-        id: "1".into(),
-        wants_bearer_token: false,
-    };
-    assert_eq!(
-        proof.commitment(),
-        "1Fz-inoDvAS1o35a4i1jodPw2peC5H-ih7QfNUYDIVY"
-    );
+fn commitment_matches_test_vectors() {
+    for (algorithm, x, y, jkt, nonce) in [
+        (
+            KeyAlgorithm::EcdsaP256,
+            "MKBCTNIcKUSDii11ySs3526iDZ8AiTo7Tu6KPAqv7D4",
+            "4Etl6SRW2YiLUrN5vfvVHuhp7x8PxltmWWlbbM4IFyM",
+            "cn-I_WNMClehiVp51i_0VpOENW1upEerA8sEam5hn-s",
+            "1Fz-inoDvAS1o35a4i1jodPw2peC5H-ih7QfNUYDIVY",
+        ),
+        (
+            KeyAlgorithm::EcdsaP384,
+            "qofKIr6LBTeOscce8yCtdG4dO2KLp5uYWfdB4IJUKjhVAvJdv1UpbDpUXjhydgq3",
+            "NhfeSpYmLG9dnpi_kpLcKfj0Hb0omhR86doxE7XwuMAKYLHOHX6BnXpDHXyQ6g5f",
+            "-W6Wzot_wuerYbKBVKfGEks3iY2EALna-hBqObnPuJE",
+            "fMnF-c-pZjSdewRABdZJjfrjPhXYPdArUn2GGxy5vQE",
+        ),
+    ] {
+        let point = [vec![4], unb64(x), unb64(y)].concat();
+        let random: [u8; 24] = std::array::from_fn(|i| u8::try_from(i).unwrap());
+        let proof = VerifiedProof {
+            thumbprint: thumbprint(algorithm, &point),
+            point,
+            salt: Salt::new(1_790_000_000, random),
+            id: "1".into(),
+            wants_bearer_token: false,
+        };
+
+        assert_eq!(proof.thumbprint(), jkt);
+        assert_eq!(proof.commitment(), nonce);
+    }
 }
 
 #[test]

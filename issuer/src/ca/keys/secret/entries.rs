@@ -8,6 +8,7 @@ use std::path::Path;
 
 use aws_lc_rs::digest::{SHA256, digest};
 use data_encoding::BASE64;
+use gatepass_algorithm::KeyAlgorithm;
 use gatepass_core::policy::key_rotation::Rotation;
 use gatepass_core::timestamp::Timestamp;
 use gatepass_core::token::ids::base32;
@@ -65,9 +66,9 @@ impl Entries {
     }
 
     /// The keys of a new installation.
-    pub(super) fn generate(now: Timestamp) -> Result<Self, GenerateError> {
+    pub(super) fn generate(algorithm: KeyAlgorithm, now: Timestamp) -> Result<Self, GenerateError> {
         let mut entries = Self::default();
-        for file in generate(ADDRESS_PLACEHOLDER, now)? {
+        for file in generate(algorithm, ADDRESS_PLACEHOLDER, now)? {
             entries.set(
                 file.name.trim_start_matches("apiserver/"),
                 file.content.as_bytes(),
@@ -164,6 +165,13 @@ impl Entries {
     }
 }
 
+/// The algorithm that new signing keys keep: that of the first set with a readable client CA.
+pub(crate) fn current_algorithm(sets: &[&Entries]) -> KeyAlgorithm {
+    sets.iter()
+        .find_map(|set| pki::key_algorithm(&set.text(CA_CERTIFICATE)))
+        .unwrap_or(KeyAlgorithm::DEFAULT)
+}
+
 pub(crate) fn parse_marker_key(text: &str) -> Option<MarkerKey> {
     let bytes = Zeroizing::new(BASE64.decode(text.trim_end().as_bytes()).ok()?);
     MarkerKey::new(&bytes)
@@ -181,7 +189,8 @@ pub(crate) fn fingerprints(file: &str) -> Vec<String> {
         key.subject_public_key.raw_bytes()
     });
     let public_keys = certified.chain(key_pair.iter().map(KeyPair::public_key_raw));
-    // The compressed and the uncompressed form of a P-256 point share only its x coordinate.
+    // The compressed and the uncompressed form of a point share only its x coordinate. Existing
+    // records have the hash of its first 32 bytes, whatever the curve, so that must not change.
     let hashes = public_keys.map(|key| digest(&SHA256, key.get(1..33).unwrap_or(key)));
     let cas = hashes.map(|hash| format!("ca.{}", base32(hash.as_ref())));
     let marker_key = parse_marker_key(file).map(|key| format!("marker.{}", key.fingerprint()));

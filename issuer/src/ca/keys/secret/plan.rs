@@ -11,7 +11,7 @@ use std::time::Duration;
 use gatepass_core::timestamp::Timestamp;
 
 use super::dropped::DroppedKeys;
-use super::entries::{CA_CERTIFICATE, DIRECT_MODE_CA, Entries, fingerprints};
+use super::entries::{CA_CERTIFICATE, DIRECT_MODE_CA, Entries, current_algorithm, fingerprints};
 use super::{KeyLoader, SecretError};
 
 /// How long a replica without usable keys waits for another one to restore the Secret.
@@ -143,9 +143,10 @@ impl Candidates<'_> {
 
     /// Generates signing keys. The other entries stay, above all the serving CA, which users pin.
     fn generate(&self) -> Result<Entries, SecretError> {
-        let new = Entries::generate(self.now)?;
-        let sets = [self.shared, self.local, self.stored].into_iter();
+        let sets = [self.shared, self.local, self.stored];
+        let new = Entries::generate(current_algorithm(&sets), self.now)?;
         let renewed = sets
+            .into_iter()
             .filter(|set| !set.is_empty())
             .map(|set| set.with_signing_keys_of(&new));
         Ok(self.best_of(renewed).unwrap_or(new))

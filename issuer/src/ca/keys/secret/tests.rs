@@ -6,6 +6,7 @@ mod loading;
 
 use data_encoding::BASE64;
 use futures_util::FutureExt as _;
+use gatepass_algorithm::KeyAlgorithm;
 use gatepass_core::policy::key_rotation::{IssuerKeySet, Keys, Rotation, VerifyingKeys};
 use gatepass_core::timestamp::Timestamp;
 use rcgen::KeyPair;
@@ -234,7 +235,7 @@ impl Entries {
 }
 
 fn new_keys() -> IssuerKeySet {
-    generate_key_set(NOW).unwrap()
+    generate_key_set(KeyAlgorithm::DEFAULT, NOW).unwrap()
 }
 
 #[track_caller]
@@ -442,6 +443,33 @@ async fn replica_completes_an_interrupted_emergency_rotation() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn regenerated_keys_keep_the_algorithm() {
+    for algorithm in KeyAlgorithm::ALL {
+        let cluster = FakeCluster::new();
+        cluster.store(&Entries::generate(algorithm, NOW).unwrap());
+        let replica = cluster.replica();
+        let old = replica.sync().await;
+
+        replica.record_keys(&old).await;
+        let new = replica.sync().await;
+        assert_only_signing_keys_are_new(&new, &old);
+        assert_eq!(
+            pki::key_algorithm(&new.text(CA_CERTIFICATE)),
+            Some(algorithm)
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_installation_has_only_p384_certificates() {
+    let (_, _, keys) = FakeCluster::running().await;
+    for name in ["ca.crt", "serving-ca.crt", "webhook-ca.crt", "webhooks.crt"] {
+        let algorithm = pki::key_algorithm(&keys.text(name));
+        assert_eq!(algorithm, Some(KeyAlgorithm::EcdsaP384), "{name}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn lagging_replica_does_not_restore_dropped_keys() {
     let (cluster, lagging, old) = FakeCluster::running_with_earlier_role().await;
     let current = cluster.replica();
@@ -531,7 +559,7 @@ async fn works_with_the_role_of_an_earlier_chart() {
 
 #[test]
 fn fingerprints_ignore_how_a_file_was_saved() {
-    let keys = Entries::generate(NOW).unwrap();
+    let keys = Entries::generate(KeyAlgorithm::DEFAULT, NOW).unwrap();
     for name in SIGNING {
         for (form, bytes) in gatepass_text::saved_forms::of(&keys.text(name)) {
             let mut saved = keys.clone();

@@ -116,8 +116,38 @@ async fn rejects_crit_header() {
     assert_refusal(request, 400, "malformed_proof").await;
 }
 
+fn with_p384_session_key() -> ExchangeRequest {
+    let mut request = ExchangeRequest::new();
+    request.login.key = fakes::SessionKey::p384();
+    request.claims = claims(&request.login);
+    request
+}
+
 #[tokio::test]
-async fn requires_p256_jwk() {
+async fn accepts_session_and_certificate_keys_of_either_curve() {
+    let issuer = TestIssuer::new();
+    for mut request in [ExchangeRequest::new(), with_p384_session_key()] {
+        for key in [CsrKey::P256, CsrKey::P384] {
+            request.members = json!({"csr": fakes::csr(key)});
+            let response = issuer.exchange(&request).await;
+            assert_eq!(response.assert_issued()["bound"], true);
+        }
+    }
+}
+
+#[tokio::test]
+async fn requires_algorithm_and_curve_to_agree() {
+    for (alg, curve) in [("ES256", "P-384"), ("ES384", "P-256")] {
+        let mut request = with_p384_session_key();
+        let mut jwk = request.login.key.jwk();
+        jwk["crv"] = json!(curve);
+        request.proof_header = json!({"alg": alg, "jwk": jwk});
+        assert_refusal(request, 400, "malformed_proof").await;
+    }
+}
+
+#[tokio::test]
+async fn requires_well_formed_jwk() {
     let x = b64([1; 32]);
     for jwk in [
         json!(null),

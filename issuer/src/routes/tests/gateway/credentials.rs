@@ -5,6 +5,7 @@ use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
 
 use data_encoding::BASE64URL_NOPAD;
+use gatepass_algorithm::KeyAlgorithm::{EcdsaP256, EcdsaP384};
 use gatepass_core::flows::credential::{CredentialError, CredentialIds};
 use gatepass_core::policy::revocation::ValidRevocation;
 use gatepass_core::token::marker::MacDomain;
@@ -754,7 +755,15 @@ async fn access_reviews_count_as_open_requests() {
 #[tokio::test]
 async fn rotation_fails_no_request_and_then_ends_the_old_credentials() {
     let fixture = fixture_with_mode("always").await;
-    let steps = fixture.issuer.rotation_steps();
+
+    // Each rotation starts where the previous one ended, so these cover all four pairs.
+    for algorithm in [EcdsaP384, EcdsaP256, EcdsaP256, EcdsaP384] {
+        assert_rotation_fails_no_request(&fixture, algorithm).await;
+    }
+}
+
+async fn assert_rotation_fails_no_request(fixture: &GatewayFixture, algorithm: KeyAlgorithm) {
+    let steps = fixture.issuer.rotation_steps(algorithm);
     let mut credentials = Vec::new();
     for keys in &steps {
         fixture.issuer.load_keys(keys, |_| {});

@@ -43,7 +43,7 @@ async fn restores_whatever_would_prevent_a_start() {
     binary.set(ROTATION, [0xff]);
     for damaged in [
         keys.with_pair("ca", key_for(&rcgen::PKCS_RSA_SHA256), NOW),
-        keys.with_pair("ca", key_for(&rcgen::PKCS_ECDSA_P384_SHA384), NOW),
+        keys.with_pair("ca", key_for(&rcgen::PKCS_ECDSA_P521_SHA512), NOW),
         keys.with_pair("ca", p256(), long_ago),
         keys.with_pair("ca", p256(), NOW.add_seconds(3600)),
         keys.with(CA_CERTIFICATE, &keys.text("webhooks.crt"))
@@ -90,7 +90,9 @@ async fn restores_all_own_entries_and_no_others() {
     replica.sync().await;
 
     let with_notes = |keys: &Entries| keys.with("changed", "2").with("added", "2");
-    let other = Entries::generate(NOW).unwrap().rotating_to(new_keys());
+    let other = Entries::generate(KeyAlgorithm::DEFAULT, NOW)
+        .unwrap()
+        .rotating_to(new_keys());
     for damaged in [with_notes(&other), Entries::default()] {
         cluster.store(&damaged);
         assert!(replica.sync().await == with_notes(&keys) && cluster.stored() == with_notes(&keys));
