@@ -23,6 +23,7 @@ pub const S3_CREDENTIALS: [(&str, &str); 2] = [
 /// Runs `gatepass-issuer recordings`.
 pub struct Auditor {
     key_file: PathBuf,
+    #[expect(deprecated, reason = "X25519 keys remain supported")]
     recipient: age::x25519::Recipient,
     storage: String,
 }
@@ -30,6 +31,7 @@ pub struct Auditor {
 impl Auditor {
     /// Creates an auditor with a new age key in `dir`.
     pub fn new(dir: &Path, storage: &str) -> Self {
+        #[expect(deprecated, reason = "X25519 keys remain supported")]
         let (key, key_file) = (age::x25519::Identity::generate(), dir.join("auditor.key"));
         write_secret(&key_file, key.to_string().expose_secret());
         Self {

@@ -103,9 +103,16 @@
 {{- end }}
 {{- /* In base64, an RSA key of 2048 to 4096 bits has 372 to 716 characters. The error must not quote the value, which may be a secret. */}}
 {{- $sshKey := "ssh-ed25519 [A-Za-z0-9+/]{68}|ssh-rsa [A-Za-z0-9+/=]{372,716}" }}
+{{- /* Go's regular expressions repeat at most 1000 times. */}}
+{{- $postQuantumKey := "^age1(pq1B{952}|tagpq1B{1000}B{5})B{1000}$" | replace "B" "[02-9ac-hj-np-z]" }}
+{{- $isFirstPostQuantum := first .recipients | trim | regexMatch $postQuantumKey }}
 {{- range $position, $key := .recipients }}
-{{- if not (trim $key | regexMatch (printf "^(age1[02-9ac-hj-np-z]{58}|(%s)( .*)?)$" $sshKey)) }}
-{{- fail (printf "recording.recipients[%d] must be a complete public key: age1… (X25519), ssh-ed25519, or ssh-rsa with 2048 to 4096 bits. Post-quantum (age1pq1…) and plugin recipients are not supported. Keep private keys out of the cluster" $position) }}
+{{- $isPostQuantum := trim $key | regexMatch $postQuantumKey }}
+{{- if not (or $isPostQuantum (trim $key | regexMatch (printf "^(age1[02-9ac-hj-np-z]{58}|(%s)( .*)?)$" $sshKey))) }}
+{{- fail (printf "recording.recipients[%d] must be a complete public key: age1pq1…, age1tagpq1…, age1… (X25519), ssh-ed25519, or ssh-rsa with 2048 to 4096 bits. Plugin recipients are not supported. Keep private keys out of the cluster" $position) }}
+{{- end }}
+{{- if ne $isPostQuantum $isFirstPostQuantum }}
+{{- fail "recording.recipients: post-quantum keys (age1pq1…, age1tagpq1…) cannot be mixed with other keys, which would undo their protection. Have every auditor create a key with `age-keygen -pq`, or list only X25519 and SSH keys" }}
 {{- end }}
 {{- end }}
 {{- end }}

@@ -1,24 +1,62 @@
 //! Encrypts and decrypts segments with age. The gateway has only public keys, so it cannot read the
 //! recordings that it writes.
 
+#![expect(
+    deprecated,
+    reason = "age deprecates X25519 and SSH keys, which auditors still have"
+)]
+
 use std::io::{self, Read as _, Write as _};
 use std::path::Path;
 
-use age::{DecryptError, Decryptor, Encryptor, IdentityFile, ssh, x25519};
+use age::{DecryptError, Decryptor, Encryptor, IdentityFile, pq, ssh, tagpq, x25519};
 use aws_lc_rs::digest::{SHA256, digest};
 use data_encoding::HEXLOWER;
 use gatepass_text::Reader;
+
+/// Room for one recipient in age's header. A post-quantum key needs the most, about 1,600 bytes.
+const STANZA_CAPACITY: usize = 2048;
 
 /// A public key that recordings are encrypted to.
 #[derive(Debug)]
 pub enum Recipient {
     Age(x25519::Recipient),
     Ssh(ssh::Recipient),
+    PostQuantum(Box<pq::Recipient>),
+    /// A post-quantum key whose private key is in hardware.
+    TaggedPostQuantum(Box<tagpq::Recipient>),
+}
+
+/// The messages must not quote an entry, which may be a private key.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RecipientError {
+    #[error(
+        "must list one or more public keys: `age1…` as printed by age-keygen, `ssh-ed25519 …` or \
+         `ssh-rsa …`, each on its own line"
+    )]
+    Invalid,
+    #[error(
+        "post-quantum keys (`age1pq1…`, `age1tagpq1…`) cannot be mixed with other keys, which \
+         would undo their protection; have every auditor create a key with `age-keygen -pq`, or \
+         list only X25519 and SSH keys"
+    )]
+    Mixed,
 }
 
 impl Recipient {
     /// Parses entries with one key on each line, such as pasted `.pub` files.
-    pub fn parse_all(entries: &[String]) -> Option<Vec<Self>> {
+    pub fn parse_all(entries: &[String]) -> Result<Vec<Self>, RecipientError> {
+        let keys = Self::parse_lines(entries).filter(|keys| !keys.is_empty());
+        let keys = keys.ok_or(RecipientError::Invalid)?;
+
+        // age would refuse the mix only when a shell is recorded.
+        if keys.iter().any(Self::is_post_quantum) && !keys.iter().all(Self::is_post_quantum) {
+            return Err(RecipientError::Mixed);
+        }
+        Ok(keys)
+    }
+
+    fn parse_lines(entries: &[String]) -> Option<Vec<Self>> {
         let mut recipients = Vec::new();
         for entry in entries {
             let text = Reader::SMALL.decode(entry.as_bytes()).ok()?;
@@ -37,14 +75,25 @@ impl Recipient {
 
     pub(crate) fn parse(text: &str) -> Option<Self> {
         // An SSH key's comment would swallow a second key. The data of every SSH key starts so.
-        let is_key =
-            |word: &&str| word.starts_with("AAAA") || word.parse::<x25519::Recipient>().is_ok();
+        let is_key = |word: &&str| word.starts_with("AAAA") || Self::parse_age(word).is_some();
         if text.split([' ', '\t', ',', ';']).filter(is_key).count() > 1 {
             return None;
         }
 
-        let age = text.parse().map(Self::Age).ok();
-        age.or_else(|| text.parse().map(Self::Ssh).ok())
+        Self::parse_age(text).or_else(|| text.parse().map(Self::Ssh).ok())
+    }
+
+    fn parse_age(text: &str) -> Option<Self> {
+        // Bech32 allows either case, but age reads public keys only in lowercase.
+        let text = text.to_ascii_lowercase();
+
+        (text.parse().map(Self::Age).ok())
+            .or_else(|| text.parse().map(Box::new).map(Self::PostQuantum).ok())
+            .or_else(|| text.parse().map(Box::new).map(Self::TaggedPostQuantum).ok())
+    }
+
+    fn is_post_quantum(&self) -> bool {
+        matches!(self, Self::PostQuantum(_) | Self::TaggedPostQuantum(_))
     }
 }
 
@@ -55,15 +104,17 @@ pub fn encrypt(
     plaintext: &[u8],
     mut buffer: Vec<u8>,
 ) -> io::Result<Vec<u8>> {
-    let recipients = recipients.iter().map(|recipient| match recipient {
+    let keys = recipients.iter().map(|recipient| match recipient {
         Recipient::Age(key) => key as &dyn age::Recipient,
         Recipient::Ssh(key) => key,
+        Recipient::PostQuantum(key) => key.as_ref(),
+        Recipient::TaggedPostQuantum(key) => key.as_ref(),
     });
-    let encryptor = Encryptor::with_recipients(recipients).map_err(io::Error::other)?;
+    let encryptor = Encryptor::with_recipients(keys).map_err(io::Error::other)?;
     // Leave room for age's header and authentication tags, so that the buffer is not reallocated
     // while it is written.
     buffer.clear();
-    buffer.reserve(plaintext.len() + 4096);
+    buffer.reserve(plaintext.len() + 4096 + recipients.len() * STANZA_CAPACITY);
     let mut writer = encryptor.wrap_output(buffer)?;
     writer.write_all(plaintext)?;
     writer.finish()
@@ -82,7 +133,7 @@ impl Identities {
     /// Adds the keys from an age identity file or an SSH private key file. Errors never include the
     /// file's contents.
     pub fn add_file(&mut self, path: &Path) -> io::Result<()> {
-        let contents = Reader::SMALL.lossy().read(path)?;
+        let mut contents = Reader::SMALL.lossy().read(path)?;
         if let Ok(key @ ssh::Identity::Unencrypted(_)) =
             ssh::Identity::from_buffer(contents.as_bytes(), None)
         {
@@ -90,6 +141,8 @@ impl Identities {
             return Ok(());
         }
 
+        // age reads private keys only in uppercase.
+        contents.make_ascii_uppercase();
         let keys = IdentityFile::from_buffer(contents.as_bytes()).ok();
         let keys = keys.and_then(|file| file.into_identities().ok());
         let keys = keys.filter(|keys| !keys.is_empty()).ok_or_else(|| {
@@ -114,14 +167,17 @@ impl Identities {
 
 #[cfg(test)]
 mod tests {
+    use age::secrecy::ExposeSecret as _;
+
     use super::*;
 
+    const TAGGED_KEY: &str = include_str!("../../../tests/fakes/keys/tagpq.pub");
     const SSH_KEY: &str =
         "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIOvI/uDQjvPZsRdEi4iUK8kkYS9YVAviX70OxPuE7BAw auditor";
 
     #[test]
     fn second_key_in_an_entry_is_never_dropped() {
-        let count = |entry: String| Recipient::parse_all(&[entry]).map(|keys| keys.len());
+        let count = |entry: String| Recipient::parse_all(&[entry]).ok().map(|keys| keys.len());
         for second in [
             SSH_KEY,
             &x25519::Identity::generate().to_public().to_string(),
@@ -134,5 +190,65 @@ mod tests {
             assert_eq!(count(format!("{SSH_KEY},{second}")), None);
         }
         assert_eq!(count(String::new()), None);
+    }
+
+    fn post_quantum_keys() -> [String; 2] {
+        [
+            pq::Identity::generate().to_public().to_string(),
+            TAGGED_KEY.to_owned(),
+        ]
+    }
+
+    fn assert_round_trip(public_keys: &[String], private_key: &str) {
+        let recipients = Recipient::parse_all(public_keys).unwrap();
+        let ciphertext = encrypt(&recipients, b"segment", Vec::new()).unwrap();
+
+        let mut file = tempfile::NamedTempFile::new().unwrap();
+        file.write_all(private_key.as_bytes()).unwrap();
+        let mut identities = Identities::default();
+        identities.add_file(file.path()).unwrap();
+
+        assert_eq!(identities.decrypt(&ciphertext).unwrap(), b"segment");
+    }
+
+    #[test]
+    fn encrypts_to_post_quantum_keys() {
+        let key = pq::Identity::generate();
+        assert_round_trip(
+            &[TAGGED_KEY.to_owned(), key.to_public().to_string()],
+            key.to_string().expose_secret(),
+        );
+    }
+
+    #[test]
+    fn reads_age_keys_in_either_case() {
+        let key = x25519::Identity::generate();
+        assert_round_trip(
+            &[key.to_public().to_string().to_uppercase()],
+            &key.to_string().expose_secret().to_lowercase(),
+        );
+    }
+
+    #[test]
+    fn rejects_mix_of_post_quantum_and_classical_keys() {
+        let x25519_key = x25519::Identity::generate().to_public().to_string();
+        for post_quantum in post_quantum_keys() {
+            for classical in [SSH_KEY, &x25519_key] {
+                let two_entries = [post_quantum.clone(), classical.to_owned()];
+                let one_entry = [format!("{classical}\n{post_quantum}")];
+                for entries in [&two_entries[..], &one_entry] {
+                    let error = Recipient::parse_all(entries).err();
+                    assert_eq!(error, Some(RecipientError::Mixed));
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn post_quantum_key_is_not_taken_for_an_ssh_comment() {
+        for key in post_quantum_keys() {
+            let error = Recipient::parse_all(&[format!("{SSH_KEY} {key}")]).err();
+            assert_eq!(error, Some(RecipientError::Invalid));
+        }
     }
 }

@@ -344,7 +344,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("file"), "").unwrap();
         let [writable, broken] = ["store", "file/store"].map(|storage| {
-            let recipient = age::x25519::Identity::generate().to_public().to_string();
+            let recipient = age::pq::Identity::generate().to_public().to_string();
             let section = json!({"storage": storage, "recipients": [recipient]});
             let section: RecordingSection = serde_json::from_value(section).unwrap();
             section.build(dir.path(), true).unwrap()

@@ -1,6 +1,11 @@
 //! Recipients and identities for share files: age keys, OpenSSH keys, age plugins and passphrases.
 //! The age crate parses all of them.
 
+#![expect(
+    deprecated,
+    reason = "age deprecates X25519 and SSH keys, which holders still have"
+)]
+
 use std::io::Cursor;
 use std::sync::Arc;
 use std::{fmt, slice};
@@ -41,6 +46,8 @@ pub(crate) const MAX_WORK_FACTOR: u8 = 22;
 enum Key {
     X25519(age::x25519::Recipient),
     Tag(age::tag::Recipient),
+    PostQuantum(Box<age::pq::Recipient>),
+    TaggedPostQuantum(Box<age::tagpq::Recipient>),
     Ssh(age::ssh::Recipient),
     Plugin(age::plugin::Recipient),
 }
@@ -48,12 +55,26 @@ enum Key {
 impl Key {
     fn parse(text: &str) -> Option<Self> {
         let text = without_comment(text);
+        // Bech32 allows either case, but age reads its own public keys only in lowercase.
+        let native = text.to_ascii_lowercase();
 
         // Try plugins last, because age parses any `age1name1…` as a plugin recipient.
-        (text.parse().map(Self::X25519).ok())
-            .or_else(|| text.parse().map(Self::Tag).ok())
+        (native.parse().map(Self::X25519).ok())
+            .or_else(|| native.parse().map(Self::Tag).ok())
+            .or_else(|| native.parse().map(Box::new).map(Self::PostQuantum).ok())
+            .or_else(|| {
+                native
+                    .parse()
+                    .map(Box::new)
+                    .map(Self::TaggedPostQuantum)
+                    .ok()
+            })
             .or_else(|| text.parse().map(Self::Ssh).ok())
             .or_else(|| text.parse().map(Self::Plugin).ok())
+    }
+
+    fn is_post_quantum(&self) -> bool {
+        matches!(self, Self::PostQuantum(_) | Self::TaggedPostQuantum(_))
     }
 
     fn into_recipient(
@@ -63,6 +84,8 @@ impl Key {
         Ok(match self {
             Self::X25519(key) => Box::new(key),
             Self::Tag(key) => Box::new(key),
+            Self::PostQuantum(key) => key,
+            Self::TaggedPostQuantum(key) => key,
             Self::Ssh(key) => Box::new(key),
             Self::Plugin(key) => {
                 let callbacks = PrompterCallbacks(Arc::clone(prompter));
@@ -79,6 +102,8 @@ impl fmt::Display for Key {
         match self {
             Self::X25519(key) => key.fmt(f),
             Self::Tag(key) => key.fmt(f),
+            Self::PostQuantum(key) => key.fmt(f),
+            Self::TaggedPostQuantum(key) => key.fmt(f),
             Self::Ssh(key) => key.fmt(f),
             Self::Plugin(key) => key.fmt(f),
         }
@@ -89,6 +114,29 @@ impl fmt::Display for Key {
 /// encrypt to, and converts the others to their canonical form.
 pub fn parse_recipients<T: AsRef<str>>(strings: &[T]) -> Result<Recipients, RecipientError> {
     Recipients::parse_with(strings, |text| Key::parse(text).map(|key| key.to_string()))
+}
+
+/// Rejects a post-quantum key beside a key that age would refuse in the same file. Only an age
+/// plugin knows the kind of its keys, so this encrypts a header as a trial.
+pub fn check_key_mix(
+    recipients: &Recipients,
+    prompter: &Arc<dyn Prompter>,
+) -> Result<(), RecipientError> {
+    let mut keys = recipients
+        .as_strings()
+        .iter()
+        .filter_map(|text| Key::parse(text));
+    if !keys.any(|key| key.is_post_quantum()) {
+        return Ok(());
+    }
+
+    let trial = age_recipients(recipients, prompter)
+        .and_then(|keys| age::Encryptor::with_recipients(keys.iter().map(AsRef::as_ref)));
+    match trial {
+        Err(age::EncryptError::IncompatibleRecipients { .. }) => Err(RecipientError::Mixed),
+        // Any other failure is reported when the share is encrypted.
+        _ => Ok(()),
+    }
 }
 
 /// Converts the keys to age recipients. Fails if a required age plugin is not installed.
@@ -135,7 +183,10 @@ pub fn read_identities(
         return Ok(vec![Box::new(key.with_callbacks(callbacks))]);
     }
 
-    let file = IdentityFile::from_buffer(file).map_err(|error| identity_error(&error))?;
+    // age reads private keys only in uppercase, but one may have been typed from a paper copy.
+    let uppercase = Zeroizing::new(file.to_ascii_uppercase());
+    let file =
+        IdentityFile::from_buffer(uppercase.as_slice()).map_err(|error| identity_error(&error))?;
     let keys = file.with_callbacks(callbacks).into_identities();
     let keys = keys.map_err(|error| identity_error(&error))?;
     if keys.is_empty() {

@@ -3,6 +3,7 @@
 mod attacks;
 mod first_release;
 mod fleet;
+mod key_types;
 mod leaf;
 
 use std::sync::{Arc, Mutex};
@@ -301,6 +302,7 @@ fn share_decrypts_only_with_its_holders_secret() {
 fn hashes_only_ssh_keys_and_long_keys_for_display() {
     let ssh = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAID4rEy0QKKyNNfWzLE7r0mhUVbg4JIFbpEaET7Bungtk \
                alice@work";
+    #[expect(deprecated, reason = "X25519 keys remain supported")]
     let age = age::x25519::Identity::generate().to_public().to_string();
     let long_key = format!("age1fake1{}mpy778", "q".repeat(88));
     let fingerprints = parse_recipients(&[ssh, &age, &long_key])

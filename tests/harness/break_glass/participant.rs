@@ -64,6 +64,7 @@ impl Participant {
         let key_file = machine.dir.join("home").join(IDENTITY_FILE);
         let recipient = match key_kind {
             KeyKind::X25519 => {
+                #[expect(deprecated, reason = "X25519 keys remain supported")]
                 let identity = age::x25519::Identity::generate();
                 write_atomically(
                     &key_file,

@@ -61,6 +61,7 @@ struct Fixture {
 
 impl Fixture {
     fn new() -> Self {
+        #[expect(deprecated, reason = "X25519 keys remain supported")]
         let (dir, key) = (
             tempfile::tempdir().unwrap(),
             age::x25519::Identity::generate(),

@@ -35,6 +35,11 @@ pub enum RecipientError {
     PassphraseWithKeys,
     #[error("several keys are on one line; put each key on a line of its own, or repeat --holder")]
     SeveralKeys,
+    #[error(
+        "post-quantum keys (age1pq1…, age1tagpq1…) cannot be mixed with other keys of the same \
+         holder, which would undo their protection; list only one kind for this holder"
+    )]
+    Mixed,
 }
 
 /// The keyword that selects passphrase encryption.

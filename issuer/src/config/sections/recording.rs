@@ -115,15 +115,8 @@ impl RecordingSection {
             only.validate()?;
         }
 
-        let recipients = Recipient::parse_all(&self.recipients);
-        // The message must not quote the value, which may be a private key.
-        let recipients = recipients.filter(|keys| !keys.is_empty()).ok_or_else(|| {
-            InvalidSetting::new(
-                "recording.recipients",
-                "must list one or more public keys: `age1…` as printed by age-keygen, `ssh-ed25519 \
-                 …` or `ssh-rsa …`, each on its own line",
-            )
-        })?;
+        let recipients =
+            Recipient::parse_all(&self.recipients).map_err(at_key("recording.recipients"))?;
 
         let max_size =
             parse_size(self.max_size.as_deref().unwrap_or("256Mi")).ok_or_else(|| {
@@ -187,7 +180,7 @@ mod tests {
     use super::*;
 
     fn build(key: &str, value: Value, has_gateway: bool) -> Result<Arc<Recording>, InvalidSetting> {
-        let recipient = age::x25519::Identity::generate().to_public().to_string();
+        let recipient = age::pq::Identity::generate().to_public().to_string();
         let mut section = json!({"storage": "recordings", "recipients": [recipient]});
         section[key] = value;
         let section: RecordingSection = serde_json::from_value(section).unwrap();
@@ -196,7 +189,7 @@ mod tests {
 
     #[test]
     fn rejects_invalid_settings() {
-        let private_key = age::x25519::Identity::generate().to_string();
+        let private_key = age::pq::Identity::generate().to_string();
         for (key, value) in [
             ("recipients", json!([])),
             ("recipients", json!([private_key.expose_secret()])),

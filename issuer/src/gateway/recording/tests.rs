@@ -57,6 +57,7 @@ impl Fixture {
         storage: Option<Storage>,
         reservation: Option<Reservation>,
     ) -> Self {
+        #[expect(deprecated, reason = "X25519 keys remain supported")]
         let (key, file) = (
             age::x25519::Identity::generate(),
             tempfile::NamedTempFile::new().unwrap(),

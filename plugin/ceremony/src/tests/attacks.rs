@@ -54,10 +54,10 @@ fn cannot_sign_below_threshold() {
 
 #[test]
 fn rejects_kit_that_one_user_could_use_alone() {
-    let public_key = |identity: &age::x25519::Identity| identity.to_public().to_string();
+    let public_key = |identity: &age::pq::Identity| identity.to_public().to_string();
     let (key1, key2) = (
-        public_key(&age::x25519::Identity::generate()),
-        public_key(&age::x25519::Identity::generate()),
+        public_key(&age::pq::Identity::generate()),
+        public_key(&age::pq::Identity::generate()),
     );
     let (key1, key2): (&[&str], &[&str]) = (&[&key1], &[&key2]);
     let ssh = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAID4rEy0QKKyNNfWzLE7r0mhUVbg4JIFbpEaET7Bungtk";

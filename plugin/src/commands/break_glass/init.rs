@@ -10,7 +10,7 @@ use gatepass_break_glass::event::Event;
 use gatepass_break_glass::kit::{Holder, Kit, Server};
 use gatepass_break_glass::name::Name;
 use gatepass_break_glass::request::format_time;
-use gatepass_ceremony::encryption::{Prompter, parse_recipients};
+use gatepass_ceremony::encryption::{Prompter, check_key_mix, parse_recipients};
 use gatepass_ceremony::keygen::{KitSpec, generate};
 use gatepass_client::config::trusted_issuers::{TrustedIssuer, TrustedIssuersFile};
 use gatepass_client::text::escape::{self, Escaped};
@@ -39,6 +39,14 @@ pub(super) fn init(args: &InitArgs, ctx: &BreakGlassContext<'_>) -> Result<(), B
     spec.check()?;
     let previous_kits = previous_kits(&kits, &spec, args.rotate)?;
 
+    let prompter = Arc::clone(terminal) as Arc<dyn Prompter>;
+    for Holder { name, lock } in &spec.holders {
+        check_key_mix(lock, &prompter).map_err(|source| BreakGlassError::Holder {
+            name: name.clone(),
+            source,
+        })?;
+    }
+
     terminal.say(
         "An attacker could have sent you a key in a holder's name. Call each holder and compare \
          the keys. To get the fingerprint of an SSH key, run `ssh-keygen -lf FILE.pub`. For any \
@@ -61,7 +69,6 @@ pub(super) fn init(args: &InitArgs, ctx: &BreakGlassContext<'_>) -> Result<(), B
     let (kit, shares) = generate(spec, &mut OsRng)?;
     // Encrypt all shares before writing any file, so that an interrupted `init` leaves nothing
     // behind.
-    let prompter = Arc::clone(terminal) as Arc<dyn Prompter>;
     let mut files = vec![(args.out.join(file_name(&kit, "kit")), kit.file_contents())];
     for share in shares {
         let name = share.holder().clone();

@@ -21,10 +21,7 @@ struct Recordings(tempfile::TempDir);
 impl Recordings {
     /// Enables session recording. `changes` is merged into the recording configuration.
     fn enable(fixture: &GatewayFixture, changes: &Value) -> Self {
-        let (dir, key) = (
-            tempfile::tempdir().unwrap(),
-            age::x25519::Identity::generate(),
-        );
+        let (dir, key) = (tempfile::tempdir().unwrap(), age::pq::Identity::generate());
         std::fs::write(dir.path().join("key"), key.to_string().expose_secret()).unwrap();
         let mut section = json!({"storage": "store", "recipients": [key.to_public().to_string()]});
         merge(&mut section, changes);
