@@ -3,7 +3,8 @@ use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::rsa::{KeyPair as RsaKeyPair, KeySize};
 use aws_lc_rs::signature::{
     self, ECDSA_P256_SHA256_FIXED_SIGNING, ECDSA_P384_SHA384_FIXED_SIGNING,
-    ECDSA_P521_SHA512_FIXED_SIGNING, EcdsaKeyPair, Ed25519KeyPair, KeyPair,
+    ECDSA_P521_SHA512_FIXED_SIGNING, EcdsaKeyPair, Ed25519KeyPair, KeyPair, PqdsaKeyPair,
+    PqdsaSigningAlgorithm,
 };
 use serde_json::{Value, json};
 
@@ -22,6 +23,8 @@ pub enum SigningKey {
     P521(EcdsaKeyPair),
     /// Ed25519, for EdDSA.
     Ed25519(Ed25519KeyPair),
+    /// ML-DSA, with the name of its JWS algorithm.
+    MlDsa(String, PqdsaKeyPair),
 }
 
 impl SigningKey {
@@ -58,13 +61,21 @@ impl SigningKey {
         Self::Ed25519(Ed25519KeyPair::generate().expect("key generation"))
     }
 
+    fn ml_dsa(alg: &str, parameters: &'static PqdsaSigningAlgorithm) -> Self {
+        let key = PqdsaKeyPair::generate(parameters).expect("key generation");
+        Self::MlDsa(alg.to_owned(), key)
+    }
+
     /// Generates a key for the JWS algorithm `alg`.
     pub fn for_alg(alg: &str) -> Self {
         match alg {
             "ES256" => Self::p256(),
             "ES384" => Self::p384(),
             "ES512" => Self::p521(),
-            "EdDSA" => Self::ed25519(),
+            "EdDSA" | "Ed25519" => Self::ed25519(),
+            "ML-DSA-44" => Self::ml_dsa(alg, &signature::ML_DSA_44_SIGNING),
+            "ML-DSA-65" => Self::ml_dsa(alg, &signature::ML_DSA_65_SIGNING),
+            "ML-DSA-87" => Self::ml_dsa(alg, &signature::ML_DSA_87_SIGNING),
             _ => Self::rsa(),
         }
     }
@@ -98,10 +109,15 @@ impl SigningKey {
                 .as_ref()
                 .to_vec(),
             Self::Ed25519(key) => key.sign(message).as_ref().to_vec(),
+            Self::MlDsa(_, key) => {
+                let mut signature_bytes = vec![0; key.algorithm().signature_len()];
+                key.sign(message, &mut signature_bytes).expect("signing");
+                signature_bytes
+            }
         }
     }
 
-    /// The public key as a JWK, without `kid`, `alg` and `use`.
+    /// The public key as a JWK, with only the members that its type requires.
     pub fn public_jwk(&self) -> Value {
         match self {
             Self::Rsa(key) => {
@@ -117,6 +133,9 @@ impl SigningKey {
             Self::P521(key) => ec_jwk("P-521", key.public_key().as_ref()),
             Self::Ed25519(key) => {
                 json!({"kty": "OKP", "crv": "Ed25519", "x": b64(key.public_key())})
+            }
+            Self::MlDsa(alg, key) => {
+                json!({"kty": "AKP", "alg": alg, "pub": b64(key.public_key())})
             }
         }
     }
@@ -134,6 +153,7 @@ impl SigningKey {
                 key.public_key().as_der().expect("encoding")
             }
             Self::Ed25519(key) => key.public_key().as_der().expect("encoding"),
+            Self::MlDsa(_, key) => key.public_key().as_der().expect("encoding"),
         };
         der.as_ref().to_vec()
     }
@@ -166,7 +186,7 @@ fn rsa_components(der: &[u8]) -> (Vec<u8>, Vec<u8>) {
 }
 
 /// A fake identity provider with one published key of each type. The key IDs are `rsa`, `p256`,
-/// `p384`, `p521` and `ed25519`.
+/// `p384`, `p521`, `ed25519`, `mldsa44`, `mldsa65` and `mldsa87`.
 #[derive(Debug)]
 pub struct Idp {
     issuer: String,
@@ -182,6 +202,9 @@ impl Idp {
             ("p384", SigningKey::p384()),
             ("p521", SigningKey::p521()),
             ("ed25519", SigningKey::ed25519()),
+            ("mldsa44", SigningKey::for_alg("ML-DSA-44")),
+            ("mldsa65", SigningKey::for_alg("ML-DSA-65")),
+            ("mldsa87", SigningKey::for_alg("ML-DSA-87")),
         ];
         Self {
             issuer: issuer.to_owned(),
@@ -200,7 +223,10 @@ impl Idp {
             "ES256" => "p256",
             "ES384" => "p384",
             "ES512" => "p521",
-            "EdDSA" => "ed25519",
+            "EdDSA" | "Ed25519" => "ed25519",
+            "ML-DSA-44" => "mldsa44",
+            "ML-DSA-65" => "mldsa65",
+            "ML-DSA-87" => "mldsa87",
             _ => "rsa",
         };
         let (_, key) = self

@@ -35,9 +35,9 @@ pub enum Error {
     #[error("the identity provider's keys are currently unavailable")]
     KeysUnavailable,
     #[error(
-        "the token's `alg` must be RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384, ES512 \
-         or EdDSA, not HS256 or none; give this client an RSA or EC signing key at the identity \
-         provider"
+        "the token's `alg` must be RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384, ES512, \
+         EdDSA, Ed25519, ML-DSA-44, ML-DSA-65 or ML-DSA-87, not HS256 or none; give this client an \
+         RSA or EC signing key at the identity provider"
     )]
     UnsupportedAlgorithm,
     #[error(

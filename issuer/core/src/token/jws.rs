@@ -25,8 +25,8 @@ pub enum Error {
     PrivateKey,
 }
 
-/// Members that only a private or symmetric JWK has (RFC 7518 section 6).
-const PRIVATE_MEMBERS: [&str; 8] = ["d", "p", "q", "dp", "dq", "qi", "oth", "k"];
+/// Members that only a private or symmetric JWK has (RFC 7518 section 6, and RFC 9964).
+const PRIVATE_MEMBERS: [&str; 9] = ["d", "p", "q", "dp", "dq", "qi", "oth", "k", "priv"];
 
 /// Whether `jwk` has a member that belongs to a private or symmetric key.
 pub(crate) fn is_private(jwk: &Map<String, Value>) -> bool {

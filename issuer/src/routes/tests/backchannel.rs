@@ -157,7 +157,9 @@ async fn accepts_provider_variations() {
     assert_accepted(&sign(&claims_with(&json!({"exp": null})))).await;
     assert_accepted(&sign(&claims_with(&json!({"sid": null})))).await;
     assert_accepted(&sign(&claims_with(&json!({"aud": ["another", CLIENT]})))).await;
-    assert_accepted(&IDP.sign("RS256", &claims())).await;
+    for alg in ["RS256", "Ed25519", "ML-DSA-44", "ML-DSA-65", "ML-DSA-87"] {
+        assert_accepted(&IDP.sign(alg, &claims())).await;
+    }
     assert_accepted(&IDP.sign_with_header(&json!({"alg": "EdDSA", "kid": "ed25519"}), &claims()))
         .await;
 }

@@ -49,7 +49,7 @@ pub(super) fn check(idp: &PinnedIdp, token: &Token, nonce: &str) -> Result<IdTok
         }
         _ => Ok(()),
     };
-    let claims = without_unused_claims(token)?.into_claims(&verifier, verify_nonce)?;
+    let claims = parseable_copy(token)?.into_claims(&verifier, verify_nonce)?;
 
     let display_name = claims.preferred_username().map(|name| name.as_str());
     let display_name = display_name.or_else(|| claims.email().map(|email| email.as_str()));
@@ -66,22 +66,31 @@ pub(super) fn check(idp: &PinnedIdp, token: &Token, nonce: &str) -> Result<IdTok
 /// A copy of the token with only the claims that the plugin uses. `openidconnect` parses every
 /// standard claim strictly, so a malformed `updated_at` or `address` would otherwise prevent the
 /// login.
-fn without_unused_claims(token: &Token) -> Result<CoreIdToken, IdTokenError> {
+fn parseable_copy(token: &Token) -> Result<CoreIdToken, IdTokenError> {
     let (header, payload, signature) = match token.expose().split('.').collect::<Vec<_>>()[..] {
         [header, payload, signature] => (header, payload, signature),
         [_header, _key, _iv, _ciphertext, _tag] => return Err(IdTokenError::Encrypted),
         _ => return Err(IdTokenError::NotJwt),
     };
 
-    let payload = BASE64URL_NOPAD.decode(payload.as_bytes());
-    let mut claims: Map<String, Value> =
-        serde_json::from_slice(&payload.map_err(|_| IdTokenError::NotJwt)?)?;
+    // `openidconnect` rejects an algorithm that it does not know, even if it checks no signature.
+    let mut header = decode_object(header)?;
+    header.insert("alg".into(), "RS256".into());
+
+    let mut claims = decode_object(payload)?;
     claims.retain(|name, value| match name.as_str() {
         "iss" | "sub" | "aud" | "iat" | "exp" | "nonce" => true,
         "preferred_username" | "email" => value.is_string(),
         _ => false,
     });
 
+    let header = BASE64URL_NOPAD.encode(&serde_json::to_vec(&header)?);
     let payload = BASE64URL_NOPAD.encode(&serde_json::to_vec(&claims)?);
     Ok(format!("{header}.{payload}.{signature}").parse()?)
+}
+
+fn decode_object(part: &str) -> Result<Map<String, Value>, IdTokenError> {
+    let json = BASE64URL_NOPAD.decode(part.as_bytes());
+    let json = json.map_err(|_| IdTokenError::NotJwt)?;
+    Ok(serde_json::from_slice(&json)?)
 }

@@ -19,6 +19,10 @@ pub(super) fn idp() -> PinnedIdp {
 
 /// The result of a refresh whose ID token has the default claims, with `overrides` applied.
 fn refresh_with_claims(overrides: Value) -> CheckedTokens {
+    refresh_with(&json!({"alg": "RS256"}), overrides)
+}
+
+fn refresh_with(header: &Value, overrides: Value) -> CheckedTokens {
     let mut claims = json!({
         "iss": "https://idp",
         "aud": "k",
@@ -33,7 +37,7 @@ fn refresh_with_claims(overrides: Value) -> CheckedTokens {
     let encode = |value: &Value| BASE64URL_NOPAD.encode(value.to_string().as_bytes());
     let id_token = format!(
         "{}.{}.{}",
-        encode(&json!({"alg": "RS256"})),
+        encode(header),
         encode(&claims),
         BASE64URL_NOPAD.encode(b"sig")
     );
@@ -60,6 +64,17 @@ fn keeps_rotated_token_despite_invalid_id_token() {
         let kind = tokens.id_token.unwrap().err().map(|error| error.kind);
         assert_eq!(kind, Some(ErrorKind::Token), "{invalid_claim}");
         assert_eq!(tokens.refresh_token.unwrap().expose(), "ROTATED");
+    }
+}
+
+#[test]
+fn leaves_algorithm_check_to_issuer() {
+    for alg in ["ML-DSA-65", "Ed25519", "not yet invented"] {
+        let header = json!({"alg": alg});
+        let checked = refresh_with(&header, json!({})).id_token.unwrap().unwrap();
+
+        let original_header = BASE64URL_NOPAD.encode(header.to_string().as_bytes());
+        assert!(checked.token.expose().starts_with(&original_header));
     }
 }
 

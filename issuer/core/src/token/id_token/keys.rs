@@ -30,6 +30,9 @@ pub enum Algorithm {
     Es384,
     Es512,
     EdDsa,
+    MlDsa44,
+    MlDsa65,
+    MlDsa87,
 }
 
 impl Algorithm {
@@ -45,7 +48,11 @@ impl Algorithm {
             "ES256" => Self::Es256,
             "ES384" => Self::Es384,
             "ES512" => Self::Es512,
-            "EdDSA" => Self::EdDsa,
+            // RFC 9864 names EdDSA after its curve, and Ed25519 is the only accepted one.
+            "EdDSA" | "Ed25519" => Self::EdDsa,
+            "ML-DSA-44" => Self::MlDsa44,
+            "ML-DSA-65" => Self::MlDsa65,
+            "ML-DSA-87" => Self::MlDsa87,
             _ => return None,
         })
     }
@@ -194,6 +201,7 @@ fn public_keys(jwk: &Map<String, Value>) -> Option<Vec<(Algorithm, ParsedPublicK
         ("EC", Some("P-384")) => ec_keys(jwk, Algorithm::Es384, &ECDSA_P384_SHA384_FIXED, 48),
         ("EC", Some("P-521")) => ec_keys(jwk, Algorithm::Es512, &ECDSA_P521_SHA512_FIXED, 66),
         ("OKP", Some("Ed25519")) => ed25519_keys(jwk),
+        ("AKP", _) => ml_dsa_keys(jwk),
         _ => None,
     }
 }
@@ -237,6 +245,26 @@ fn ed25519_keys(jwk: &Map<String, Value>) -> Option<Vec<(Algorithm, ParsedPublic
 
     let key = ParsedPublicKey::new(&signature::ED25519, point).ok()?;
     Some(vec![(Algorithm::EdDsa, key)])
+}
+
+/// The key type `AKP` does not imply an algorithm, so `alg` is required (RFC 9964).
+fn ml_dsa_keys(jwk: &Map<String, Value>) -> Option<Vec<(Algorithm, ParsedPublicKey)>> {
+    let algorithm = Algorithm::from_name(jwk.get("alg")?.as_str()?)?;
+    let (verification, length) = match algorithm {
+        Algorithm::MlDsa44 => (&signature::ML_DSA_44, 1312),
+        Algorithm::MlDsa65 => (&signature::ML_DSA_65, 1952),
+        Algorithm::MlDsa87 => (&signature::ML_DSA_87, 2592),
+        _ => return None,
+    };
+
+    // aws-lc-rs would also accept a SubjectPublicKeyInfo in place of the raw key.
+    let bytes = decode_member(jwk, "pub")?;
+    if bytes.len() != length {
+        return None;
+    }
+
+    let key = ParsedPublicKey::new(verification, bytes).ok()?;
+    Some(vec![(algorithm, key)])
 }
 
 /// The uncompressed point of an EC JWK whose coordinates have exactly the curve's length.

@@ -18,7 +18,20 @@ async fn issues_certificate_for_valid_request() {
 async fn accepts_every_supported_algorithm() {
     let issuer = TestIssuer::new();
     for alg in [
-        "RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA",
+        "RS256",
+        "RS384",
+        "RS512",
+        "PS256",
+        "PS384",
+        "PS512",
+        "ES256",
+        "ES384",
+        "ES512",
+        "EdDSA",
+        "Ed25519",
+        "ML-DSA-44",
+        "ML-DSA-65",
+        "ML-DSA-87",
     ] {
         issuer
             .exchange(&ExchangeRequest {

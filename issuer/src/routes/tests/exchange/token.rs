@@ -259,7 +259,7 @@ async fn rejects_hs256_key_confusion() {
 #[tokio::test]
 async fn rejects_unsupported_algorithms() {
     for alg in [
-        "HS384", "ES521", "ES256K", "RS1", "rs256", "Ed25519", "RSA-OAEP",
+        "HS384", "ES521", "ES256K", "RS1", "rs256", "Ed448", "RSA-OAEP",
     ] {
         let request = with_raw_token(|claims| unsigned(&header(alg), claims));
         assert_refusal(request, 401, "unsupported_algorithm").await;
@@ -274,6 +274,7 @@ async fn rejects_kid_of_wrong_key_type() {
         ("ES384", "p256"),
         ("ES256", "p384"),
         ("EdDSA", "p256"),
+        ("ML-DSA-44", "mldsa65"),
     ] {
         let request =
             with_raw_token(|claims| IDP.sign_with_header(&json!({"alg": alg, "kid": kid}), claims));
@@ -283,7 +284,17 @@ async fn rejects_kid_of_wrong_key_type() {
 
 #[tokio::test]
 async fn rejects_other_key_under_published_kid() {
-    for alg in ["RS256", "PS384", "ES256", "ES384", "ES512", "EdDSA"] {
+    for alg in [
+        "RS256",
+        "PS384",
+        "ES256",
+        "ES384",
+        "ES512",
+        "EdDSA",
+        "ML-DSA-44",
+        "ML-DSA-65",
+        "ML-DSA-87",
+    ] {
         let key = SigningKey::for_alg(alg);
         let request = with_raw_token(|claims| {
             compact(&header(alg).to_string(), &claims.to_string(), |message| {

@@ -22,7 +22,7 @@ fn with_member(mut jwk: Value, member: &str, value: Value) -> Value {
 #[test]
 fn matches_keys_to_algorithms_by_type() {
     let keys = KeySet::parse(Idp::new("i").jwks().to_string().as_bytes()).unwrap();
-    assert_eq!(keys.len(), 10);
+    assert_eq!(keys.len(), 13);
     for (alg, kid) in [
         ("RS256", "rsa"),
         ("PS512", "rsa"),
@@ -30,6 +30,10 @@ fn matches_keys_to_algorithms_by_type() {
         ("ES384", "p384"),
         ("ES512", "p521"),
         ("EdDSA", "ed25519"),
+        ("Ed25519", "ed25519"),
+        ("ML-DSA-44", "mldsa44"),
+        ("ML-DSA-65", "mldsa65"),
+        ("ML-DSA-87", "mldsa87"),
     ] {
         let algorithm = Algorithm::from_name(alg).unwrap();
         assert_eq!(count_candidates(&keys, algorithm, Some(kid)), 1, "{alg}");
@@ -124,6 +128,29 @@ fn skips_unusable_keys() {
 }
 
 #[test]
+fn skips_ml_dsa_key_with_private_part() {
+    let jwk = SigningKey::for_alg("ML-DSA-65").public_jwk();
+    assert!(key_set(&[with_member(jwk, "priv", json!(b64([1; 32])))]).is_empty());
+}
+
+#[test]
+fn skips_ml_dsa_key_without_its_algorithm() {
+    let jwk = SigningKey::for_alg("ML-DSA-65").public_jwk();
+    assert!(key_set(&[json!({"kty": "AKP", "pub": jwk["pub"]})]).is_empty());
+    for alg in ["ML-DSA-44", "ML-DSA-87", "ML-KEM-768", "RS256"] {
+        let keys = key_set(&[with_member(jwk.clone(), "alg", json!(alg))]);
+        assert!(keys.is_empty(), "{alg}");
+    }
+}
+
+#[test]
+fn skips_ml_dsa_key_in_der() {
+    let key = SigningKey::for_alg("ML-DSA-65");
+    let jwk = with_member(key.public_jwk(), "pub", json!(b64(key.public_der())));
+    assert!(key_set(&[jwk]).is_empty());
+}
+
+#[test]
 fn ignores_leading_zeros_in_modulus() {
     let rsa = SigningKey::rsa().public_jwk();
     let padded = [vec![0], unb64(rsa["n"].as_str().unwrap())].concat();
@@ -147,8 +174,13 @@ fn rejects_malformed_key_set() {
     assert!(KeySet::parse(br#"{"keys":[]}"#).unwrap().is_empty());
 }
 
-static VALID_KEY_SET: LazyLock<Vec<u8>> =
-    LazyLock::new(|| Idp::new("i").jwks().to_string().into_bytes());
+static VALID_KEY_SET: LazyLock<Vec<u8>> = LazyLock::new(|| {
+    // The long ML-DSA keys would absorb most of the damage.
+    let mut set = Idp::new("i").jwks();
+    let keys = set["keys"].as_array_mut().unwrap();
+    keys.retain(|key| key["kty"] != "AKP");
+    set.to_string().into_bytes()
+});
 
 /// Checks that the bytes are parsed or rejected without a panic, and that no key accepts a forged
 /// signature.
