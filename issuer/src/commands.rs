@@ -291,9 +291,9 @@ fn new_runtime() -> Result<Runtime, CommandError> {
         .map_err(io_error("failed to start the async runtime"))
 }
 
-/// Installs aws-lc-rs as the default rustls crypto provider, which reqwest uses.
+/// Installs the default rustls crypto provider, which reqwest and kube use.
 fn install_crypto() -> Result<(), CommandError> {
-    tokio_rustls::rustls::crypto::aws_lc_rs::default_provider()
+    gatepass_http::tls::provider()
         .install_default()
         .map_err(|_| CommandError::CryptoProvider)
 }

@@ -636,6 +636,25 @@ async fn tls_reload_affects_only_new_connections() {
     assert!(connect(address, new_roots, &version::TLS13).await.is_ok());
 }
 
+#[tokio::test]
+async fn accepts_every_key_exchange_group_of_rustls() {
+    for &group in rustls::crypto::aws_lc_rs::ALL_KX_GROUPS {
+        let (tls, roots) = server_tls(TlsVersion::V1_3);
+        let server = start_server(hello_router(), limits(), Some(tls)).await;
+
+        let mut provider = rustls::crypto::aws_lc_rs::default_provider();
+        provider.kx_groups = vec![group];
+        let config = ClientConfig::builder_with_provider(Arc::new(provider))
+            .with_protocol_versions(&[&version::TLS13])
+            .unwrap()
+            .with_root_certificates(roots)
+            .with_no_client_auth();
+
+        let result = connect_with_config(server.address, config).await;
+        assert!(result.is_ok(), "{:?}", group.name());
+    }
+}
+
 async fn can_connect(
     min_version: TlsVersion,
     client_version: &'static SupportedProtocolVersion,

@@ -121,8 +121,7 @@ impl AnyClientVerifier {
     pub fn new(ca_names: impl IntoIterator<Item = Vec<u8>>) -> Self {
         Self {
             ca_names: ca_names.into_iter().map(Into::into).collect(),
-            algorithms: rustls::crypto::aws_lc_rs::default_provider()
-                .signature_verification_algorithms,
+            algorithms: gatepass_http::tls::provider().signature_verification_algorithms,
         }
     }
 }
@@ -217,7 +216,7 @@ pub fn server_config(
         TlsVersion::V1_2 => &[&rustls::version::TLS13, &rustls::version::TLS12],
         TlsVersion::V1_3 => &[&rustls::version::TLS13],
     };
-    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let provider = Arc::new(gatepass_http::tls::provider());
     let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(versions)?;
     let mut protocols = vec![b"http/1.1".to_vec()];

@@ -272,7 +272,7 @@ pub fn probe(issuer: &str, route: Option<&Route>, trust: Trust<'_>) -> Result<Pr
 /// attacker may have forged it.
 pub async fn get_unverified(url: &str) -> Result<Vec<u8>, HttpError> {
     let client = base_builder()
-        .tls_danger_accept_invalid_certs(true)
+        .tls_backend_preconfigured(tls::unverified_client_config())
         .build()?;
     read(client.get(url).send().await?).await
 }
@@ -280,7 +280,7 @@ pub async fn get_unverified(url: &str) -> Result<Vec<u8>, HttpError> {
 fn base_builder() -> ClientBuilder {
     // Ignore the error: it only means that an earlier call has already installed this crypto
     // provider.
-    let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
+    let _ = tls::provider().install_default();
     Client::builder()
         .https_only(true)
         // Do not follow redirects, which could leak a token or an authorization code to a server
@@ -338,7 +338,7 @@ mod tests {
     use reqwest::dns::{Name, Resolve, Resolving};
 
     use super::*;
-    use crate::testing::fake_issuer::{NO_RESPONSE, fake_server};
+    use crate::testing::fake_issuer::{NO_RESPONSE, fake_server, fake_server_with_key};
 
     /// Returns the error of a GET request to a server that handles its first connection with
     /// `respond`.
@@ -514,5 +514,21 @@ mod tests {
         });
         let plain = plain.await;
         assert!(!plain.is_transient(), "{plain}");
+    }
+
+    #[tokio::test]
+    async fn reaches_ml_dsa_server_before_and_after_pinning() {
+        for algorithm in [
+            &rcgen::PKCS_ML_DSA_44,
+            &rcgen::PKCS_ML_DSA_65,
+            &rcgen::PKCS_ML_DSA_87,
+        ] {
+            let key = rcgen::KeyPair::generate_for(algorithm).unwrap();
+            let server = fake_server_with_key(&key, vec![(200, 7.into()); 2]);
+            assert_eq!(get_unverified(&server.url).await.unwrap(), b"7");
+
+            let pinned = client(Trust::only(Some(&server.ca))).unwrap();
+            assert_eq!(pinned.get(&server.url).send().await.unwrap().status(), 200);
+        }
     }
 }

@@ -4,12 +4,15 @@
 //! the trusted certificates. rustls alone rejects such a certificate if it is marked as a CA, as
 //! `openssl req -x509` does by default.
 
+mod provider;
+mod unverified;
+
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use provider::provider;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
-use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::pem::{self, PemObject as _};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
@@ -17,6 +20,7 @@ use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
 };
 use rustls_platform_verifier::Verifier as SystemVerifier;
+pub use unverified::unverified_client_config;
 use x509_parser::parse_x509_certificate;
 use x509_parser::time::ASN1Time;
 
@@ -56,7 +60,7 @@ impl<'a> Trust<'a> {
     }
 
     pub(crate) fn verifier(self) -> Result<Arc<dyn ServerCertVerifier>, Error> {
-        let provider = Arc::new(default_provider());
+        let provider = Arc::new(provider());
         let parse_pem = |pem: &str| {
             CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<Vec<_>, _>>()
         };
@@ -83,9 +87,9 @@ impl<'a> Trust<'a> {
 }
 
 pub(crate) fn config_with_verifier(verifier: Arc<dyn ServerCertVerifier>) -> ClientConfig {
-    let mut config = ClientConfig::builder_with_provider(Arc::new(default_provider()))
+    let mut config = ClientConfig::builder_with_provider(Arc::new(provider()))
         .with_safe_default_protocol_versions()
-        .expect("the default provider supports the default versions")
+        .expect("the provider supports the default versions")
         .dangerous()
         .with_custom_certificate_verifier(verifier)
         .with_no_client_auth();
@@ -107,8 +111,7 @@ pub fn verifier(
     for certificate in &trusted {
         roots.add(certificate.clone())?;
     }
-    let webpki =
-        WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::new(default_provider()));
+    let webpki = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::new(provider()));
     // Without CRLs, this fails only if there are no roots.
     let webpki = webpki.build().map_err(|_| Error::Empty)?;
     Ok(Arc::new(Verifier { trusted, webpki }))

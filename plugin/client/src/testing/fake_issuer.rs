@@ -125,7 +125,12 @@ pub(super) fn tls_config(key: &KeyPair) -> (Arc<ServerConfig>, String) {
 /// Starts a server on a free port.
 pub fn fake_server(responses: Vec<(u16, Value)>) -> FakeServer {
     let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
-    let (config, ca) = tls_config(&key);
+    fake_server_with_key(&key, responses)
+}
+
+/// Like [`fake_server`], with this key in its certificate.
+pub fn fake_server_with_key(key: &KeyPair, responses: Vec<(u16, Value)>) -> FakeServer {
+    let (config, ca) = tls_config(key);
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("https://{}", listener.local_addr().unwrap());
     let (sender, receiver) = mpsc::channel();

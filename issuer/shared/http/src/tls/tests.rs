@@ -2,9 +2,13 @@ use rcgen::{
     BasicConstraints, Certificate, CertificateParams, CertifiedIssuer, ExtendedKeyUsagePurpose,
     IsCa, KeyPair, date_time_ymd,
 };
+use rustls::crypto::aws_lc_rs::{ALL_KX_GROUPS, DEFAULT_KX_GROUPS, default_provider, kx_group};
+use rustls::crypto::{CryptoProvider, SupportedKxGroup};
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{ClientConnection, Connection, ServerConfig, ServerConnection};
+use rustls::{
+    ClientConnection, Connection, HandshakeKind, NamedGroup, ServerConfig, ServerConnection,
+};
 
 use super::*;
 
@@ -154,4 +158,71 @@ fn rejects_lookalike_of_pinned_certificate() {
 #[test]
 fn rejects_pem_without_certificates() {
     assert!(matches!(client_config("ca.crt"), Err(Error::Empty)));
+}
+
+/// Connects to a server that has only these key exchange groups.
+fn negotiate(groups: &[&'static dyn SupportedKxGroup]) -> (NamedGroup, HandshakeKind) {
+    let (certificate, key) = self_signed(|_| {});
+    let key = PrivatePkcs8KeyDer::from(key.serialize_der());
+    let provider = CryptoProvider {
+        kx_groups: groups.to_vec(),
+        ..default_provider()
+    };
+    let server = ServerConfig::builder_with_provider(Arc::new(provider))
+        .with_protocol_versions(&[&rustls::version::TLS13])
+        .unwrap()
+        .with_no_client_auth()
+        .with_single_cert(vec![certificate.der().clone()], key.into())
+        .unwrap();
+
+    let mut server = Connection::from(ServerConnection::new(Arc::new(server)).unwrap());
+    let client = client_config(&certificate.pem()).unwrap();
+    let client = ClientConnection::new(Arc::new(client), HOST.try_into().unwrap());
+    let mut client = Connection::from(client.unwrap());
+    while client.is_handshaking() {
+        transfer(&mut client, &mut server).unwrap();
+        transfer(&mut server, &mut client).unwrap();
+    }
+
+    let group = client.negotiated_key_exchange_group().unwrap();
+    (group.name(), client.handshake_kind().unwrap())
+}
+
+#[test]
+fn supports_every_key_exchange_group_of_rustls() {
+    for &group in ALL_KX_GROUPS {
+        let (negotiated, _) = negotiate(&[group]);
+        assert_eq!(negotiated, group.name());
+    }
+}
+
+#[test]
+fn prefers_post_quantum_group_to_p384() {
+    let groups = [kx_group::SECP384R1, kx_group::SECP384R1MLKEM1024];
+    let (negotiated, _) = negotiate(&groups);
+    assert_eq!(negotiated, NamedGroup::secp384r1MLKEM1024);
+}
+
+#[test]
+fn common_servers_need_no_further_round_trip() {
+    for groups in [DEFAULT_KX_GROUPS, ALL_KX_GROUPS, &[kx_group::SECP384R1]] {
+        assert_eq!(negotiate(groups), (groups[0].name(), HandshakeKind::Full));
+    }
+}
+
+#[test]
+fn client_sends_only_the_default_key_shares() {
+    let config = unverified_client_config();
+    let key_shares = |groups: &[&'static dyn SupportedKxGroup]| {
+        let selection = config.kx_selector.select_key_shares(None, groups);
+        let selected = (0..groups.len()).filter(|&index| selection.with(index) == selection);
+        selected
+            .map(|index| groups[index].name())
+            .collect::<Vec<_>>()
+    };
+
+    assert_eq!(
+        key_shares(&config.crypto_provider().kx_groups),
+        key_shares(DEFAULT_KX_GROUPS)
+    );
 }
