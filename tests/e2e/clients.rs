@@ -1,6 +1,7 @@
 //! Client setup, and use from other tools, libraries, hosts and operating systems.
 
 mod context_table;
+mod encrypted_files;
 pub(crate) mod k9s;
 mod kubeconfigs;
 pub(crate) mod libraries;

@@ -1,5 +1,6 @@
 //! Claim mappings, the behaviour and failures of identity providers, and CI workload tokens.
 
+mod algorithms;
 mod backchannel_logout;
 mod claims;
 mod doctor;

@@ -3,6 +3,7 @@
 pub mod cert_client;
 pub mod chromium;
 pub mod client_go;
+pub mod dashboard;
 pub mod library;
 pub mod machine;
 pub mod userland;

@@ -24,7 +24,7 @@ use crate::net::http::Http;
 use crate::net::lan::Host;
 use crate::net::pki::TestCa;
 use crate::system::clock::Clock;
-use crate::system::paths::{asset, node_modules, nodejs};
+use crate::system::paths::{asset, node_modules, nodejs, nodejs_with_ml_dsa};
 use crate::system::process::{ManagedProcess, StopSignal, open_for_append, write_secret};
 
 /// Gatepass's client ID at the provider.
@@ -120,6 +120,13 @@ impl Idp {
         if let Some(clock) = clock {
             clock.apply_to(&mut command);
         }
+        Self::run(dir, &command)
+    }
+
+    /// Starts a provider whose only key is for this JWS algorithm.
+    pub fn start_with_algorithm(dir: &Path, algorithm: &str) -> Self {
+        let mut command = idp_command_with(&nodejs_with_ml_dsa(), dir);
+        command.env("IDP_ALG", algorithm);
         Self::run(dir, &command)
     }
 
@@ -246,7 +253,11 @@ fn signing_key() -> String {
 }
 
 fn idp_command(dir: &Path) -> Command {
-    let mut command = Command::new(nodejs());
+    idp_command_with(&nodejs(), dir)
+}
+
+fn idp_command_with(nodejs: &Path, dir: &Path) -> Command {
+    let mut command = Command::new(nodejs);
     // Disable V8's helper threads: on a busy machine, about one start in a hundred hung waiting for
     // one.
     command

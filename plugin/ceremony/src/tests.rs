@@ -232,6 +232,7 @@ fn drill_issues_no_certificate() {
 
 #[test]
 fn share_decrypts_only_with_its_holders_secret() {
+    #[expect(deprecated, reason = "X25519 keys remain supported")]
     let [alice_identity, bob_identity] = [(); 2].map(|()| age::x25519::Identity::generate());
     let (alice_key, bob_key) = (
         alice_identity.to_public().to_string(),

@@ -3,6 +3,7 @@
 //   node idp.mjs     IDP_MODULES  directory whose node_modules holds oidc-provider
 //                    IDP_PKI      directory with tls.crt, tls.key and signing.key (RSA)
 //                    IDP_CONFIG   initial values for `settings` below, as JSON (optional)
+//                    IDP_ALG      Ed25519, or ML-DSA-44, -65 or -87, instead of RS256 with signing.key
 //                    IDP_URL      the provider's https URL, whose host must be this machine; by default it listens on loopback
 //                    IDP_PORT     the loopback port to listen on, if IDP_URL names a forwarder instead
 //
@@ -146,7 +147,11 @@ async function revokeGrants(sub, matches = () => true) {
 const secrets = new Set();
 
 // ---- the signing key ---------------------------------------------------------------------------
-const signingKey = crypto.createPrivateKey(fs.readFileSync(path.join(pki, 'signing.key')));
+const alg = process.env.IDP_ALG ?? 'RS256';
+const isRsa = alg === 'RS256';
+const signingKey = isRsa
+  ? crypto.createPrivateKey(fs.readFileSync(path.join(pki, 'signing.key')))
+  : crypto.generateKeyPairSync(alg.toLowerCase()).privateKey;
 const jwk = { ...signingKey.export({ format: 'jwk' }), use: 'sig', kid: crypto.randomUUID() };
 
 const merge = (target, patch) => {
@@ -169,7 +174,7 @@ function withQuirks(jwt, grantType) {
   }
   merge(claims, settings.tamper[grantType] ?? {});
   const input = [header, claims].map((part) => Buffer.from(JSON.stringify(part)).toString('base64url')).join('.');
-  return `${input}.${crypto.sign('sha256', Buffer.from(input), signingKey).toString('base64url')}`;
+  return `${input}.${crypto.sign(isRsa ? 'sha256' : null, Buffer.from(input), signingKey).toString('base64url')}`;
 }
 
 // ---- clients -----------------------------------------------------------------------------------
@@ -179,7 +184,7 @@ const client = (client_id, overrides = {}) => ({
   token_endpoint_auth_method: 'none',
   response_types: ['code'],
   grant_types: ['authorization_code', 'refresh_token', 'urn:ietf:params:oauth:grant-type:device_code'],
-  id_token_signed_response_alg: 'RS256',
+  id_token_signed_response_alg: alg,
   redirect_uris: ['http://127.0.0.1/callback', 'http://localhost/callback', 'http://[::1]/callback'],
   ...overrides,
 });
@@ -308,7 +313,7 @@ function buildProvider() {
       return settings.rotate;
     },
     ttl: Object.fromEntries(Object.keys(settings.ttl).map((k) => [k, () => settings.ttl[k]])),
-    enabledJWA: { idTokenSigningAlgValues: ['RS256'] },
+    enabledJWA: { idTokenSigningAlgValues: [alg] },
     // Back-channel logout needs a custom fetch: oidc-provider's own refuses to connect to loopback, and cannot trust the receiver's CA,
     // which is created after this process starts.
     fetch: (url, { dispatcher, ...options }) =>
@@ -337,7 +342,7 @@ function buildProvider() {
           scope: '',
           audience: oidcClient.clientId,
           accessTokenFormat: 'jwt',
-          jwt: { sign: { alg: 'RS256' } },
+          jwt: { sign: { alg } },
         }),
       },
     },

@@ -1,7 +1,9 @@
 //! Share files encrypted with age plugins: a real post-quantum plugin, and plugins that are
 //! missing, fail, or print terminal escapes.
 
-use harness::break_glass::age_plugin::{install_fake, install_pq, stanza_body};
+use harness::break_glass::age_plugin::{
+    RECIPIENT, generate_native_key, install_fake, install_pq, stanza_body,
+};
 use harness::break_glass::participant::{KeyKind, Participant};
 use harness::break_glass::quorum::{
     OPEN_ARGS, OPEN_WITHOUT_ACCESS, PASSPHRASE_PROMPTS, Quorum, YES, emergency_sessions,
@@ -42,26 +44,7 @@ fn post_quantum_share_decrypts_once_plugin_is_installed() {
         Participant::new(&dir, "alice", KeyKind::PostQuantum),
         Participant::new(&dir, "bob", KeyKind::Passphrase),
     ];
-    let holder_args: Vec<_> = holders.iter().map(Participant::holder_arg).collect();
-    let init = creator.start_in_terminal(&[
-        "init",
-        "--threshold",
-        "2",
-        "--holder",
-        &holder_args[0],
-        "--holder",
-        &holder_args[1],
-    ]);
-    let init = init.answer_prompts(&[&[YES], &PASSPHRASE_PROMPTS[..]].concat());
-    assert!(
-        !init.status.success()
-            && init
-                .output
-                .contains("Could not find 'age-plugin-pq' on the PATH"),
-        "{}",
-        init.output
-    );
-    install_pq(&creator.machine);
+    // Only an identity file in the plugin's format needs the plugin. The creator does not.
     let quorum = Quorum::create(&creator, holders, &[]);
 
     let mut ceremony = start_open(&quorum, "bob");
@@ -135,4 +118,34 @@ fn tolerates_failing_or_hostile_plugin() {
         );
     }
     assert_eq!(emergency_sessions(alice).len(), 1);
+}
+
+#[test]
+#[ignore = "tools: needs age"]
+fn key_from_age_keygen_needs_no_plugin() {
+    let dir = DIRS.dir("native");
+    let mut alice = Participant::new(&dir, "alice", KeyKind::Passphrase);
+    alice.recipient = generate_native_key(&alice.identity_file());
+    let bob = Participant::new(&dir, "bob", KeyKind::X25519);
+
+    let quorum = Quorum::with_participants(&dir, vec![alice, bob]);
+    quorum.run_ceremony(&OPEN_ARGS).expect_open_without_access();
+}
+
+#[test]
+fn refuses_mixed_keys_before_any_question() {
+    let bob = Participant::new(&DIRS.dir("mixed"), "bob", KeyKind::X25519);
+    install_fake(&bob.machine, "");
+    let post_quantum_key = age::pq::Identity::generate().to_public();
+
+    let result = bob.run(&[
+        "init",
+        "--fleet=acme",
+        "--threshold=2",
+        &format!("--holder={}", bob.holder_arg()),
+        &format!("--holder=alice={post_quantum_key}"),
+        &format!("--holder=alice={RECIPIENT}"),
+    ]);
+    let stderr = result.expect_refused(&["alice", "cannot be mixed"]).stderr;
+    assert!(!stderr.contains("Call each holder"), "{stderr}");
 }

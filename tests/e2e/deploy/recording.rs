@@ -162,3 +162,22 @@ fn network_policy_allows_only_the_storage_in_use() {
         );
     }
 }
+
+#[test]
+#[ignore = "chart: needs Helm"]
+fn accepts_post_quantum_recipients_only_among_themselves() {
+    let values =
+        |keys: [&str; 2]| json!({"recording": {"storage": "gs://shells", "recipients": keys}});
+    let key = age::pq::Identity::generate().to_public().to_string();
+    let tagged_key = include_str!("../../fakes/keys/tagpq.pub");
+
+    let rendered = Rendered::new(&values([&key, tagged_key]));
+    assert_eq!(
+        rendered.config()["recording"]["recipients"],
+        json!([key, tagged_key])
+    );
+
+    expect_rejected(&values([&key, RECIPIENT]), "cannot be mixed");
+    expect_rejected(&values([RECIPIENT, tagged_key]), "cannot be mixed");
+    expect_rejected(&values([&key, &key[..1024]]), "recording.recipients[1]");
+}

@@ -2,16 +2,16 @@
 
 use std::fs;
 use std::path::PathBuf;
-use std::process::Command;
 
 use fakes::quorum::Quorum;
 use gatepass_api::Marker;
+use harness::client::dashboard;
 use harness::client::machine::{Machine, kubeconfig};
 use harness::issuer::Issuer;
 use harness::net::http::{Http, HttpResponse, runtime, wait_until_closed};
 use harness::operator::Operator;
-use harness::system::paths::{asset, unix_time};
-use harness::system::process::{until, write_secret};
+use harness::system::paths::unix_time;
+use harness::system::process::until;
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;
 use rcgen::KeyPair;
@@ -114,19 +114,10 @@ impl Client {
 fn start_world() -> World {
     let world = World::with_setup(&DIRS, "all", |setup| {
         setup.enable_gateway();
-        write_secret(&setup.dir.join("secret"), "web secret");
-        let headlamp = setup.dir.join("headlamp");
-        fs::create_dir(&headlamp).expect("the directory is writable");
-        fs::write(headlamp.join("index.html"), "headlampBaseUrl = __baseUrl__")
-            .expect("the directory is writable");
+        dashboard::enable(setup);
         setup.edit(|config| {
             config["gateway"]["bearerTokens"] = "always".into();
             config["sudo"] = json!([{"role": "admin", "for": [GROUP], "login": {"maxAge": "off"}}]);
-            config["web"] = json!({
-                "headlamp": headlamp,
-                "clientId": "gatepass-web",
-                "clientSecretFile": "secret",
-            });
         });
     });
     let callback = format!("{}/v1/callback", world.issuer.url);
@@ -167,28 +158,7 @@ fn scoped_client(
 }
 
 fn browser_client(world: &World) -> Client {
-    let open = |url: &str, cookie: &str| {
-        let headers = [("sec-fetch-dest", "document"), ("cookie", cookie)];
-        let response = world.issuer.http.send("GET", url, &headers, Vec::new());
-        let headers = response.expect("the issuer responds").headers;
-        let text = |value: &reqwest::header::HeaderValue| value.to_str().expect("ASCII").to_owned();
-        let cookies = headers.get_all("set-cookie").iter().map(text);
-        let pairs: Vec<_> = cookies
-            .map(|cookie| cookie.split(';').next().expect("a pair").to_owned())
-            .collect();
-        (text(&headers["location"]), pairs.join("; "))
-    };
-    let (login_page, pending_login) = open(&format!("{}/ui/", world.issuer.url), "");
-    let mut browser = Command::new("python3");
-    browser.arg(asset("idp/browser-http.py"));
-    browser.args(["--user", USER, "--no-deliver", "--ca"]);
-    let output = browser.arg(&world.idp.ca_file).arg(login_page).output();
-    let result: Value =
-        serde_json::from_slice(&output.expect("python3 runs").stdout).expect("JSON");
-    let (_, cookie) = open(
-        result["final"].as_str().expect("the callback URL"),
-        &pending_login,
-    );
+    let cookie = dashboard::log_in(world, USER);
     Client {
         kind: "cookie",
         http: world.issuer.http.clone(),

@@ -184,6 +184,10 @@ pub fn nodejs() -> PathBuf {
     find_program("node").expect("Node.js is missing: run tests/setup demo")
 }
 
+pub fn nodejs_with_ml_dsa() -> PathBuf {
+    extended_dependency("nodejs26/bin/node")
+}
+
 fn find_program(name: &str) -> Option<PathBuf> {
     std::env::split_paths(&search_path())
         .map(|dir| dir.join(name))
