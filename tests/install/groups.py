@@ -28,6 +28,7 @@ COMPONENTS: dict[str, tuple[str, ...]] = {
         "kubeadm",
         "nanoidp",
         "nginx",
+        "nodejs26",
         "opentofu",
         "prometheus",
         "registry",
