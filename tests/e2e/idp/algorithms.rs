@@ -70,7 +70,7 @@ fn assert_every_flow_works(world: &World) {
     assert_eq!(dashboard_status(), 200);
 
     world.idp.back_channel_logout("alice", CLIENT_ID);
-    assert_eq!(dashboard_status(), 401);
+    assert_eq!(dashboard_status(), 403);
 }
 
 /// ML-DSA-87 has the longest keys and signatures.
