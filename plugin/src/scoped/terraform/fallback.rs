@@ -3,6 +3,7 @@
 //! Without it, a job that outlives `lend` would reach the user's own entry, where the plugin cannot
 //! tell Terraform's state backend from the user's kubectl.
 
+use std::env::join_paths;
 use std::io::{self, Write as _};
 use std::path::PathBuf;
 
@@ -23,6 +24,8 @@ pub(super) fn write(redirect: &Redirect<'_>, current: &Context) -> io::Result<Pa
     if is_read_only(&dir) {
         dir = fallback_for(&dir, true).unwrap_or(dir);
     }
+    // A list cannot name a path that contains its separator.
+    join_paths([&dir]).map_err(io::Error::other)?;
     create_private_dir(&dir).map_err(io::Error::other)?;
 
     let mut config = kubeconfig::build(redirect, current, &dir.join("ended"))?;

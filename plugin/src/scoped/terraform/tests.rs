@@ -444,11 +444,13 @@ fn refuses_the_state_backend_after_lend_has_ended() {
 }
 
 #[test]
-fn lend_warns_if_it_cannot_write_the_fallback() {
-    let scoped = lend(&format!("{WITH_LIST} STATE=DIR/prod"));
+fn lend_warns_if_it_cannot_use_the_fallback() {
+    for state_dir in ["DIR/prod", "DIR/a:b"] {
+        let scoped = lend(&format!("{WITH_LIST} STATE={state_dir}"));
 
-    assert!(scoped.messages.contains("if Terraform outlives"));
-    assert_eq!(scoped.entry(Some(PROD)).token().unwrap(), TOKEN);
+        assert!(scoped.messages.contains("if Terraform outlives"));
+        assert_eq!(scoped.entry(Some(PROD)).token().unwrap(), TOKEN);
+    }
 }
 
 #[test]
