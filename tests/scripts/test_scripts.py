@@ -188,6 +188,10 @@ class ContinuousIntegration(Checkout):
     def test_gate_runs_no_group(self) -> None:
         self.assertIn("\n4 passed, 0 failed\n", self.run_ci(0, "exit 2", "gate"))
 
+    def test_gate_installs_packages_before_the_smoke_tests(self) -> None:
+        output = self.run_ci(0, "exit 2", "gate")
+        self.assertLess(output.index("test-remaining: passed"), output.index("test: passed"))
+
     def test_failed_group_fails_the_run_but_not_later_groups(self) -> None:
         output = self.run_ci(1, "exit 2")
         self.assertIn("tools: FAILED", output)
