@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use harness::client::cert_client::CertClient;
 use harness::issuer::Issuer;
 use harness::issuer::findings::{credential_id, findings, findings_for, set_expected_users};
-use harness::system::paths::{control_plane, env_var};
+use harness::system::paths::{controller_manager, env_var};
 use harness::system::process::{ManagedProcess, StopSignal, until, within};
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;
@@ -27,7 +27,7 @@ fn start_controller_manager(world: &World) -> ManagedProcess {
     let identity = world
         .cluster
         .issue_certificate("system:kube-controller-manager", &[]);
-    let mut command = Command::new(control_plane("kube-controller-manager"));
+    let mut command = Command::new(controller_manager());
     command
         .arg(format!(
             "--kubeconfig={}",
