@@ -5,6 +5,7 @@ use std::process::Command;
 
 use harness::break_glass::participant::{KeyKind, Participant};
 use harness::break_glass::quorum::{OPEN_ARGS, Quorum};
+use harness::issuer::IssuerSetup;
 use harness::net::pki::TestCa;
 use harness::system::panics::CheckedOutput as _;
 use harness::system::paths::{binary, released};
@@ -68,7 +69,7 @@ fn shares_open_after_upgrade_and_rollback() {
 #[test]
 #[ignore = "release: needs the previous release and OpenSSH"]
 fn recordings_open_after_upgrade_and_rollback() {
-    let world = World::behind_gateway(&DIRS, "recordings");
+    let world = World::upgraded(&DIRS, "recordings", IssuerSetup::enable_gateway);
     for command in [
         "create namespace encrypted",
         "-n encrypted create serviceaccount default",
