@@ -86,6 +86,7 @@ class Image(Checkout):
         for system, platform in (("Darwin", "linux/arm64"), ("Linux", "linux/amd64")):
             output = self.build_on_arm(system, platform)
             self.assertRegex(output, f"--platform {platform} .* --file target/image/Containerfile")
+            self.assertIn("no plugin", output)
             self.assertIn(f"/{image} AS", (self.root / "target/image/Containerfile").read_text())
 
     def test_refuses_anything_but_one_linux_platform(self) -> None:
