@@ -41,5 +41,5 @@ jobs:
           ~/.cargo/registry
           target
         key: plugin-${{ matrix.system }}-${{ hashFiles('Cargo.lock') }}
-    - run: cargo test --locked -p kubectl-gatepass -p gatepass-client -p gatepass-ceremony -p gatepass-break-glass -p gatepass-escape -p gatepass-agent -p gatepass-http -p gatepass-terminal -p gatepass-text
+    - run: cargo test --locked -p kubectl-gatepass -p gatepass-client -p gatepass-ceremony -p gatepass-break-glass -p gatepass-escape -p gatepass-agent -p gatepass-algorithm -p gatepass-http -p gatepass-terminal -p gatepass-text
       env: {AWS_LC_SYS_PREBUILT_NASM: 1} # the runner has no NASM
