@@ -60,5 +60,7 @@ credentials = {
     "SecretAccessKey": role_session.secret_access_key,
     "Token": role_session.session_token,
 }
-Path("aws.json").write_text(json.dumps({"key": key.arn, "p256Key": p256_key.arn, "role": role.arn, "credentials": credentials}))
+Path("aws.json").write_text(
+    json.dumps({"key": key.arn, "p256Key": p256_key.arn, "role": role.arn, "credentials": credentials})
+)
 main(["--host", sys.argv[1], "--port", sys.argv[2], "--ssl-cert", "server.crt", "--ssl-key", "server.key"])

@@ -60,7 +60,7 @@ mod tests {
         params.not_before = day(first_day);
         params.not_after = day(last_day);
         params
-            .self_signed(&KeyPair::generate().unwrap())
+            .self_signed(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap())
             .unwrap()
             .pem()
     }
