@@ -126,7 +126,15 @@ impl Redirect<'_> {
         }
 
         // The first file of a list wins, except in providers 2.x, where the last one does.
-        let list = generated.iter().chain(paths).chain(generated.iter().rev());
+        let mut list: Vec<_> = generated.iter().chain(paths).collect();
+        if has_same_server_in_reverse(paths, current) {
+            list.extend(generated.iter().rev());
+        } else {
+            say(&format!(
+                "WARNING: providers 2.x will not use this access, because a later file in \
+                 {LIST_VARIABLE} gives the context another server"
+            ));
+        }
         Ok(join_paths(list).map_err(io::Error::other)?)
     }
 
@@ -190,6 +198,17 @@ fn check(paths: &[PathBuf], selected: &Context, env: &Environment) -> Result<Con
         return Err(Mismatch::OtherServer(current.cluster.server().into()));
     }
     Ok(current.clone())
+}
+
+/// Whether `current` keeps its server if the last file wins.
+fn has_same_server_in_reverse(paths: &[PathBuf], current: &Context) -> bool {
+    let Ok(config) = Config::read_files(paths.iter().rev().cloned().collect()) else {
+        return false;
+    };
+
+    config
+        .context(Some(current.name.as_str()))
+        .is_ok_and(|context| same_url(context.cluster.server(), current.cluster.server()))
 }
 
 #[cfg(test)]

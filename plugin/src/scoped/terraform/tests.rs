@@ -419,6 +419,15 @@ fn generated_files_win_from_either_end_of_a_list() {
 }
 
 #[test]
+fn last_file_keeps_its_place_if_it_has_another_server() {
+    let scoped = sudo("KUBE_CONFIG_PATHS=DIR/prod:DIR/namesake");
+
+    assert!(scoped.paths().last().unwrap().ends_with("namesake"));
+    assert!(scoped.messages.contains("providers 2.x will not use"));
+    assert_eq!(scoped.entry(Some(PROD)).token().unwrap(), TOKEN);
+}
+
+#[test]
 fn refuses_the_users_credential_to_a_job_that_detached_from_lend() {
     let scoped = lend(WITH_LIST);
 
