@@ -295,6 +295,7 @@ pub struct Streams {
     /// Closes a request `renewalGrace` after its credential expires, unless its session has renewed
     /// with the same username and groups. Disabling an account at the identity provider then closes
     /// its shells, and so does a long outage of the provider. Break-glass and workloads are exempt.
+    /// docs/revocation.md lists the providers that ignore a disabled account, such as Authelia.
     /// With several replicas, requires `listen.replicas`. Defaults to false.
     pub require_renewal: bool,
     /// The grace period of `requireRenewal`, from 30s to 1h. Defaults to 2m.
