@@ -10,6 +10,7 @@ COMPONENTS: dict[str, tuple[str, ...]] = {
         "headlamp",
         "helm3",
         "helm4",
+        "k9s",
         "kubernetes/1.37",
         "nanoidp",
         "nginx",
