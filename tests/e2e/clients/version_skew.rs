@@ -31,12 +31,14 @@ fn start_old_replica(world: &World) -> Replica {
         .replica_from_binary(program, "old", |config| config["gateway"] = json!({}))
 }
 
-/// Replaces the user entry with the one that `setup` of 0.1.0 wrote for all clusters.
-fn use_shared_user_entry(user: &Machine) {
+/// Replaces the user entry with one that passes these arguments to the plugin.
+fn replace_user_entry(user: &Machine, args: &[&str]) {
     let view = user.kubectl(&["config", "view", "--raw", "--output=json"]);
     let mut kubeconfig: Value = view.expect_ok().json();
+    let mut exec = Machine::exec_stanza();
+    exec["args"] = json!(args);
 
-    kubeconfig["users"] = json!([{"name": "gatepass", "user": {"exec": Machine::exec_stanza()}}]);
+    kubeconfig["users"] = json!([{"name": "gatepass", "user": {"exec": exec}}]);
     kubeconfig["contexts"][0]["context"]["user"] = json!("gatepass");
     user.write_kubeconfig(&kubeconfig);
 }
@@ -74,7 +76,8 @@ fn old_plugin_works_with_new_issuer() {
     let user = admin_machine(&world, "skew-old-plugin");
     install_plugin(&user, &released(PLUGIN));
     set_up(&user, &world.issuer.url);
-    use_shared_user_entry(&user);
+    // `setup` of 0.1.0 wrote this one entry for all clusters.
+    replace_user_entry(&user, &["get-credential"]);
 
     install_plugin(&user, &binary(PLUGIN));
     user.whoami();
@@ -95,7 +98,7 @@ fn old_plugin_works_with_new_issuer() {
 #[test]
 #[ignore = "release: needs git history and client libraries"]
 fn old_kubeconfig_survives_rolling_upgrade() {
-    for (name, has_shared_user) in [("skew-shared-user", true), ("skew-previous", false)] {
+    for (name, lacks_gateway_flag) in [("skew-first", true), ("skew-previous", false)] {
         let mut world = World::upgraded(&DIRS, name, IssuerSetup::enable_gateway);
         let user = admin_machine(&world, name);
         let assert_clients_work = || {
@@ -105,8 +108,9 @@ fn old_kubeconfig_survives_rolling_upgrade() {
         let old_replica = start_old_replica(&world);
         world.issuer.shut_down();
         set_up(&user, &world.issuer.url);
-        if has_shared_user {
-            use_shared_user_entry(&user);
+        if lacks_gateway_flag {
+            // `setup` wrote this entry for an issuer of 0.1.0.
+            replace_user_entry(&user, &["get-credential", "--issuer", &world.issuer.url]);
         }
         assert_clients_work();
 

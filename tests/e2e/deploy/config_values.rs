@@ -274,7 +274,7 @@ fn earlier_chart_renders_the_same_objects() {
             "signer": {"aws": {"key": "arn"}},
         }),
     ] {
-        let [before, after] = [dir.as_path(), root()].map(|checkout| {
+        let [mut before, after] = [dir.as_path(), root()].map(|checkout| {
             let rendered = Rendered::try_new(&checkout.join("deploy/chart"), &values, &[]);
             let mut objects = rendered.expect("valid values").0;
             // The Secrets for the keys and their Role have changed since, whatever the values.
@@ -288,7 +288,15 @@ fn earlier_chart_renders_the_same_objects() {
             objects.iter_mut().for_each(remove_added_verbs);
             objects
         });
+        before.iter_mut().for_each(select_linux_nodes);
         assert_eq!(before, after, "{values}");
+    }
+}
+
+/// The pods have since been limited to Linux nodes.
+fn select_linux_nodes(object: &mut Value) {
+    if object["kind"] == "Deployment" {
+        object["spec"]["template"]["spec"]["nodeSelector"] = json!({"kubernetes.io/os": "linux"});
     }
 }
 
