@@ -27,8 +27,7 @@ use check::CheckResult;
 use fleet_entry::FleetEntryError;
 use gatepass_core::timestamp::Timestamp;
 use gatepass_recordings::{Console, RecordingsCommand, RecordingsError};
-use gatepass_terminal::message::{self, Kind};
-use gatepass_terminal::{Screen, Tone, progress};
+use gatepass_terminal::{Screen, Tone, wait};
 use init::InitError;
 use tokio::runtime::Runtime;
 use tracing_subscriber::Layer as _;
@@ -168,7 +167,7 @@ fn run_check(config_file: &Path, online: bool, clock: Clock) -> Result<(), Comma
     let (header, footer) = match Screen::stdout() {
         Some(screen) => (
             format!("{file} {}\n", screen.paint(tone, verdict)),
-            message::format(&format!("\nConfigured: {details}"), Kind::Notice, screen),
+            format!("\nConfigured: {details}"),
         ),
         None => (format!("{file} {verdict}: {details}"), String::new()),
     };
@@ -187,16 +186,12 @@ fn online_results(
     config: &RuntimeConfig,
     clock: Clock,
 ) -> Result<Vec<CheckResult>, CommandError> {
-    // Progress must be enabled before the threads that run the checks start.
-    let api_server = new_runtime()?.block_on(check::screen::enable_progress(configuration));
-
-    // The checks that contact another server name it themselves.
-    let checks = progress::wait_for(&api_server, async {
+    wait::enable_notices();
+    Ok(new_runtime()?.block_on(async {
         let mut results = check::online(configuration, config, clock).await;
         results.extend(rotate::check_online(&config.keys).await);
         results
-    });
-    Ok(new_runtime()?.block_on(progress::show(checks)))
+    }))
 }
 
 /// Finds the problems that do not keep a configuration from loading.
@@ -285,12 +280,7 @@ fn run_recordings(command: RecordingsCommand, now: Timestamp) -> Result<(), Comm
 }
 
 fn new_runtime() -> Result<Runtime, CommandError> {
-    let mut builder = tokio::runtime::Builder::new_multi_thread();
-    builder
-        .enable_all()
-        .on_thread_start(progress::hold_signals)
-        .build()
-        .map_err(io_error("failed to start the async runtime"))
+    Runtime::new().map_err(io_error("failed to start the async runtime"))
 }
 
 /// Installs the default rustls crypto provider, which reqwest and kube use.

@@ -3,24 +3,23 @@
 use std::process::ExitCode;
 
 use clap::Parser;
-use gatepass_issuer::cli::{Cli, Command};
+use gatepass_issuer::cli::Cli;
 use gatepass_issuer::{clock, commands};
-use gatepass_terminal::Layout;
-use gatepass_terminal::message::{self, Kind};
+use gatepass_terminal::{Screen, Tone};
 
 fn main() -> ExitCode {
     gatepass_nss::use_builtin_services();
     let cli = Cli::parse();
-    gatepass_terminal::enable(match cli.command {
-        Command::Check { .. } => Layout::Wrapped,
-        _ => Layout::Unwrapped,
-    });
+    gatepass_terminal::enable();
 
     match commands::run(cli, &clock::now) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            let text = format!("gatepass-issuer: {error}");
-            eprintln!("{}", message::for_stderr(&text, Kind::Error));
+            let screen = Screen::stderr().unwrap_or_default();
+            eprintln!(
+                "{}{error}",
+                screen.paint(Tone::Failure, "gatepass-issuer: ")
+            );
             ExitCode::FAILURE
         }
     }

@@ -21,7 +21,6 @@ use gatepass_client::http::MAX_CONCURRENCY;
 use gatepass_client::os::runtime::block_on;
 use gatepass_client::os::terminal::{Terminal, Ui as _};
 use gatepass_client::ssh_agent::with_signing_queue;
-use gatepass_terminal::progress::wait_for;
 use receipt::{Outcome, Reply, Results, Row};
 
 use crate::cli::{ConnectionArgs, SelectionArgs};
@@ -153,7 +152,7 @@ async fn run_in_contexts<T>(
     let batch = Batch::new(TrustedIssuersFile::new(services.paths.state_dir()), &urls)?;
 
     let rows = for_each_cluster(contexts, async |context| {
-        let reply = wait_for(&context.name, task(context, services, &batch)).await;
+        let reply = task(context, services, &batch).await;
         Row::new(&context.name, context.issuer(), reply, services.clock.now())
     })
     .await;

@@ -116,7 +116,7 @@ pub fn main() -> ExitCode {
 
     if !error.is_silent() {
         let hint = error.hint().map(|hint| repeat_kubeconfig(hint, &env));
-        terminal::show_error(&format!("kubectl-gatepass: {}", with_hint(&error, hint)));
+        terminal::show_error(&with_hint(&error, hint));
     }
     ExitCode::from(error.exit_code())
 }

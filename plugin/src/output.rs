@@ -5,10 +5,14 @@ use std::{array, iter};
 
 use gatepass_client::error::Error;
 use gatepass_client::text::escape::{self, Escaped};
+use gatepass_terminal::{EMPTY_CELL, Screen};
 use serde::Serialize;
 use time::{Duration, OffsetDateTime};
 
 use crate::cli::OutputFormat;
+
+/// As in kubectl's tables.
+pub const COLUMN_GAP: usize = 3;
 
 /// Prints `data` as JSON or YAML, or calls `print_text` for human-readable output.
 pub fn print<W: Write>(
@@ -27,23 +31,23 @@ pub fn print<W: Write>(
     written.map_err(Error::Output)
 }
 
-/// Prints a kubectl-style table. Cells are escaped.
+/// Prints a kubectl-style table that fits stdout. Cells are escaped.
 pub fn table<const N: usize>(
     header: [&str; N],
     rows: impl Iterator<Item = [String; N]>,
     out: &mut impl Write,
 ) -> io::Result<()> {
-    let rows = rows.map(|row| {
-        row.map(|cell| {
-            if cell.is_empty() {
-                "-".into()
-            } else {
-                Escaped(cell).to_string()
-            }
-        })
-    });
+    let rows = Vec::from_iter(rows.map(|row| row.map(cell)));
+    let screen = Screen::stdout().unwrap_or_default();
+    write!(out, "{}", screen.table(&header, &rows, COLUMN_GAP))
+}
 
-    write!(out, "{}", gatepass_escape::align_columns(header, rows, 3))
+/// Escapes a value for [`Screen::table`].
+pub fn cell(value: impl AsRef<str>) -> String {
+    match value.as_ref() {
+        "" => EMPTY_CELL.into(),
+        text => Escaped(text).to_string(),
+    }
 }
 
 /// Adds a first cell to a row of a [`table`].

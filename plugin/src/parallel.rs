@@ -1,8 +1,7 @@
-//! Contacts many clusters concurrently, and shows the progress on a terminal.
+//! Contacts many clusters concurrently.
 
 use futures_util::{StreamExt as _, stream};
 use gatepass_client::http::MAX_CONCURRENCY;
-use gatepass_terminal::progress;
 
 /// Calls `task` for each cluster, and returns the results in the same order. A slow task occupies
 /// one slot and does not delay the others.
@@ -24,15 +23,8 @@ pub async fn for_each_cluster_up_to<'a, C, T>(
         .iter()
         .enumerate()
         .map(|(index, cluster)| async move { (index, task(cluster).await) });
-    let mut running = stream::iter(tasks).buffer_unordered(limit);
-    let mut results = Vec::with_capacity(clusters.len());
 
-    let count = progress::count_clusters(clusters.len());
-    while let Some(result) = running.next().await {
-        results.push(result);
-        count.set_done(results.len());
-    }
-
+    let mut results: Vec<_> = stream::iter(tasks).buffer_unordered(limit).collect().await;
     results.sort_by_key(|(index, _)| *index);
     results.into_iter().map(|(_, result)| result).collect()
 }

@@ -5,29 +5,23 @@ use std::ffi::OsString;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, CommandFactory as _};
 use gatepass_client::os::terminal::Ui;
-use gatepass_terminal::{Layout, Screen, progress};
+use gatepass_terminal::{Screen, wait};
 
 use crate::cli::{Cli, Command};
 
-/// Turns on colors, wrapping and progress, as far as they suit `command`, which was parsed from
-/// `args`.
+/// Turns on colors, layout and notices, as far as they suit `command`, which was parsed from `args`.
 pub fn enable(command: &Command, args: &[OsString]) {
-    let layout = match command {
-        // Other programs own the terminal of these commands.
-        Command::GetCredential(_) | Command::RenewStreams(_) => return,
-        Command::Logout { .. } | Command::Revoke(_) => Layout::Wrapped,
-        _ => Layout::Unwrapped,
-    };
-    if !names_output_format(args) {
-        gatepass_terminal::enable(layout);
+    // Other programs own the terminal of these commands.
+    if matches!(
+        command,
+        Command::GetCredential(_) | Command::RenewStreams(_)
+    ) {
+        return;
     }
 
-    let runs_program = matches!(
-        command,
-        Command::Lend(_) | Command::Sudo(_) | Command::Ssh { .. }
-    );
-    if !runs_program {
-        progress::enable();
+    wait::enable_notices();
+    if !names_output_format(args) {
+        gatepass_terminal::enable();
     }
 }
 

@@ -134,13 +134,13 @@ fn start_site(dir: &Path, name: &str, idp: &Idp) -> (Issuer, Cluster) {
     (setup.serve(), cluster)
 }
 
-/// Asserts that `setup` counts the two other clusters as done. It ends before it writes anything.
-fn assert_counts_while_waiting_for(slow_issuer: &Issuer, machine: &Machine) {
+/// Asserts that `setup` announces its wait. It ends before it writes anything.
+fn assert_announces_wait_for(slow_issuer: &Issuer, machine: &Machine) {
     let mut setup = machine.command("kubectl-gatepass");
     setup.args(["setup", "--fleet", "fleet.yaml"]);
 
     slow_issuer.signal("STOP");
-    Terminal::start(&setup).wait_for("Contacting clusters: 2 of 3");
+    Terminal::start(&setup).wait_for("Waiting for https://");
     slow_issuer.signal("CONT");
 }
 
@@ -164,7 +164,7 @@ fn one_command_onboards_and_offboards_in_three_clusters() {
     // Setting up all three clusters takes one command, one prompt and one login.
     let alice = Machine::new(&dir.join("alice"), "alice", &idp);
     write_fleet(&alice, &entries);
-    assert_counts_while_waiting_for(&sites[0].0, &alice);
+    assert_announces_wait_for(&sites[0].0, &alice);
     setup_with_answer(&alice, "yes");
     for name in NAMES {
         alice

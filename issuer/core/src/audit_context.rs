@@ -29,8 +29,8 @@ pub struct AuditContext {
     /// set it.
     #[serde(skip)]
     subject_kind: Option<SubjectKind>,
-    /// The user's name in the verified ID token, escaped. It identifies the user if a login is
-    /// refused before a username is mapped.
+    /// Identifies a refused user: the escaped name in the verified ID token, unless the mapped
+    /// username has replaced it.
     #[serde(skip)]
     pub display_name: String,
     #[serde(flatten)]

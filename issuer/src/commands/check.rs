@@ -24,7 +24,7 @@ use gatepass_core::cluster::Cluster;
 use gatepass_core::encoding::escape::sanitize;
 use gatepass_core::policy::revocation::{Mode, RevocationCache};
 use gatepass_core::timestamp::Timestamp;
-use gatepass_terminal::progress::wait_for;
+use gatepass_terminal::wait::wait_for;
 use k8s_openapi::api::authorization::v1::{ResourceAttributes, SelfSubjectAccessReview};
 use kube::api::{Api, PostParams};
 use tokio_rustls::rustls;
@@ -94,6 +94,7 @@ pub async fn online(
         wait_for(&authenticator.idp.issuer, check)
     });
 
+    let api_server_name = screen::describe_api_server(configuration).await;
     let (
         recording,
         signer,
@@ -118,17 +119,17 @@ pub async fn online(
             }
             results
         }),
-        async {
+        wait_for(&api_server_name, async {
             match configuration.gateway {
                 Some(_) => gateway::check(configuration).await,
                 None => direct::check(configuration, cluster).await,
             }
-        },
+        }),
         verbs::check(configuration),
         kits::check_binding(configuration, cluster),
         extra::check(configuration, cluster),
         keys::check_secret(configuration, clock()),
-        check_store(configuration, cluster, clock)
+        wait_for(&api_server_name, check_store(configuration, cluster, clock))
     );
 
     let other_results = issuer

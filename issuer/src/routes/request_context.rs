@@ -186,6 +186,12 @@ impl RequestContext {
             app.store.record_refused_user(&sighting, cluster);
         }
 
+        // `revoke` and `unrevoke` take the mapped username.
+        let name = match &refusal {
+            Refusal::Revoked { user, .. } => user.username().to_owned(),
+            _ => audit_context.display_name.clone(),
+        };
+
         let problem = Problem::from(refusal);
         let code = &problem.code;
         let detail = &problem.detail;
@@ -199,12 +205,8 @@ impl RequestContext {
             && is_from_user
             && let Some(RemoteAddr(address)) = self.head.extensions.get()
         {
-            app.activity.record_refusal(
-                &audit_context.display_name,
-                address.ip(),
-                detail,
-                (app.clock)(),
-            );
+            app.activity
+                .record_refusal(&name, address.ip(), detail, (app.clock)());
         }
 
         // Use a separate rate limit for each kind of caller, so that a flood of anonymous requests

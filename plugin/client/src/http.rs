@@ -13,6 +13,7 @@ pub use gatepass_http::connector::{Connector, Request, RequestBuilder, Route};
 use gatepass_http::probe::{self, Probe};
 pub use gatepass_http::tls::Trust;
 use gatepass_http::{CONNECT_TIMEOUT, causes, root_cause, tls};
+use gatepass_terminal::wait::wait_for;
 use oauth2::http;
 use reqwest::header::{ACCEPT, HeaderValue};
 use reqwest::{Client, ClientBuilder, Proxy, Response, redirect};
@@ -274,7 +275,7 @@ pub async fn get_unverified(url: &str) -> Result<Vec<u8>, HttpError> {
     let client = base_builder()
         .tls_backend_preconfigured(tls::unverified_client_config())
         .build()?;
-    read(client.get(url).send().await?).await
+    read(execute(client.get(url)).await?).await
 }
 
 fn base_builder() -> ClientBuilder {
@@ -293,6 +294,15 @@ fn base_builder() -> ClientBuilder {
         .user_agent(USER_AGENT)
 }
 
+/// Sends a request, and names the server if it is slow to respond.
+pub async fn execute(request: reqwest::RequestBuilder) -> reqwest::Result<Response> {
+    let (client, request) = request.build_split();
+    let request = request?;
+
+    let server = request.url().origin().ascii_serialization();
+    wait_for(&server, client.execute(request)).await
+}
+
 /// Reads a response body, failing if it exceeds the size limit.
 pub async fn read(response: Response) -> Result<Vec<u8>, HttpError> {
     read_at_most(response, MAX_RESPONSE_BYTES).await
@@ -300,8 +310,9 @@ pub async fn read(response: Response) -> Result<Vec<u8>, HttpError> {
 
 /// Like [`read`], with a custom size limit.
 pub async fn read_at_most(mut response: Response, max_bytes: usize) -> Result<Vec<u8>, HttpError> {
+    let server = response.url().origin().ascii_serialization();
     let mut body = Vec::new();
-    while let Some(chunk) = response.chunk().await? {
+    while let Some(chunk) = wait_for(&server, response.chunk()).await? {
         if body.len() + chunk.len() > max_bytes {
             return Err(HttpError::TooLarge);
         }
@@ -321,7 +332,7 @@ pub async fn send(
     let method = request.method().clone();
     let host = request.url().authority().to_owned();
     let path = request.url().path().to_owned();
-    let response = client.execute(request).await?;
+    let response = execute(reqwest::RequestBuilder::from_parts(client.clone(), request)).await?;
     tracing::debug!(%method, host, path, status = response.status().as_u16(), "received a response from the identity provider");
     let status = response.status();
     let mut response = http::Response::new(read(response).await?);

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gatepass_agent::Key;
-use gatepass_terminal::progress;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::timeout;
 
@@ -163,8 +162,6 @@ impl SshAgent<'_> {
         &self,
         work: impl Future<Output = Result<T, AgentError>>,
     ) -> Result<T, AgentError> {
-        // The agent may ask for a PIN on this terminal.
-        let _pause = progress::pause();
         let mut work = pin!(work);
         if let Ok(result) = timeout(NOTICE_DELAY, &mut work).await {
             return result;

@@ -23,10 +23,10 @@ use gatepass_client::config::settings::Settings;
 use gatepass_client::config::trusted_issuers::{TrustedIssuer, TrustedIssuersFile};
 use gatepass_client::error::Error;
 use gatepass_client::os::paths::Paths;
-use gatepass_client::os::terminal::stdout_columns;
 use gatepass_client::session::Session;
 use gatepass_client::store::{self, Entry, Store, StoreError};
 use gatepass_client::text::escape;
+use gatepass_terminal::Screen;
 use serde::Serialize;
 use time::OffsetDateTime;
 use unused::UnusedIssuers;
@@ -122,7 +122,8 @@ pub async fn doctor(
     out: &mut impl Write,
 ) -> Result<(), Error> {
     let results = run_checks(command.context.as_deref(), settings, system).await;
-    print(&results, command.format.output, stdout_columns(), out)?;
+    let columns = Screen::stdout().map(|screen| screen.columns);
+    print(&results, command.format.output, columns, out)?;
 
     let failed = results
         .iter()

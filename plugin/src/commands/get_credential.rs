@@ -21,6 +21,7 @@ use gatepass_client::os::platform::parent_pid;
 use gatepass_client::os::runtime::block_on;
 use gatepass_client::os::terminal::{DeferredUi, Terminal, Ui, dialog};
 use gatepass_client::store::Entry;
+use gatepass_terminal::wait;
 
 use crate::break_glass::emergency::{self, Emergency};
 use crate::cli::GetCredentialArgs;
@@ -128,6 +129,9 @@ fn run_steps(
 
     if login::is_unwanted(ctx.settings) {
         ctx.ui = &Terminal::NON_INTERACTIVE;
+    }
+    if ctx.ui.interactive() {
+        wait::enable_notices();
     }
 
     let issued = block_on(refresh::renew_or_log_in(&ctx, cached.valid()))??;

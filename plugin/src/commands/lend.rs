@@ -22,7 +22,7 @@ use crate::output::time_of_day;
 use crate::scoped::ancestor;
 use crate::scoped::credential_dir::{AccessKind, CredentialDir, KubeconfigSpec};
 use crate::scoped::gateway::Gateway;
-use crate::scoped::program::{Program, ProgramError};
+use crate::scoped::program::{Program, ProgramError, interruption};
 
 /// Minimum interval between attempts to renew the token.
 const RETRY_INTERVAL: Duration = Duration::seconds(10);
@@ -147,7 +147,7 @@ pub async fn lend(
         }
         None => tokio::select! {
             result = delegation.maintain(issued) => result,
-            _ = signals.next() => Ok(()),
+            () = interruption(&mut signals) => Ok(()),
         },
     };
 

@@ -22,10 +22,10 @@ use gatepass_client::store::lock::{LockKind, Locks};
 use gatepass_client::store::{SessionName, Store, StoreError};
 use gatepass_client::text::escape::Escaped;
 use gatepass_terminal::Screen;
-use gatepass_terminal::progress::wait_for;
+use gatepass_terminal::wait::wait_for;
 pub use selection::Scope;
 use selection::{choose_sessions, fallback_session, recorded_sessions, sessions_used_at};
-use summary::Summary;
+use summary::{Summary, TokenOutcome};
 
 use crate::command_line::repeat_kubeconfig;
 use crate::kubernetes::context::Contexts;
@@ -242,7 +242,7 @@ impl LogoutContext<'_> {
         }
 
         let refresh_lock = self.locks.acquire(&entry, LockKind::Refresh, LOCK_TIMEOUT);
-        let _refresh_lock = wait_for("another command's renewal", refresh_lock).await?;
+        let _refresh_lock = refresh_lock.await?;
 
         let matching_issuers: Vec<_> = self
             .issuers
@@ -309,20 +309,19 @@ impl LogoutContext<'_> {
         sessions: &[Session],
     ) -> Summary {
         let mut revoked_clusters = BTreeSet::new();
-        let mut message_suffix = " on this machine only; the stored session was unreadable, so no \
-            cluster was notified and its refresh token was not revoked";
+        let mut refresh_token = TokenOutcome::Unreadable;
 
         for session in sessions {
             let clusters =
                 issuers::revoke_everywhere(self, session, matching_issuers, &name.profile).await;
             revoked_clusters.extend(clusters);
-            message_suffix = self
+            refresh_token = self
                 .revoke_refresh_token(name, matching_issuers, session)
                 .await;
         }
 
         Summary {
-            suffix: message_suffix,
+            refresh_token,
             revoked_clusters,
         }
     }
@@ -395,20 +394,17 @@ impl LogoutContext<'_> {
         }
     }
 
-    /// Revokes the refresh token. Returns the rest of the "logged out …" message.
     async fn revoke_refresh_token(
         &mut self,
         name: &SessionName,
         matching_issuers: &[&TrustedIssuer],
         session: &Session,
-    ) -> &'static str {
+    ) -> TokenOutcome {
         let Some(token) = &session.refresh_token else {
-            return "";
+            return TokenOutcome::Absent;
         };
         let Some(endpoint) = &session.revocation_endpoint else {
-            return " on this machine; the identity provider's discovery document has no usable \
-                    revocation_endpoint, so a copy of the refresh token would work until it \
-                    expires or you end the session at the provider";
+            return TokenOutcome::Unsupported;
         };
 
         // Several issuers may use this identity provider. Prefer one that pins the provider's CA.
@@ -425,8 +421,8 @@ impl LogoutContext<'_> {
             oidc::revoke(&idp, self.settings.trust(ca.as_deref()), endpoint, token).await?;
             Ok::<_, Error>(())
         };
-        match wait_for(&name.idp, revocation).await {
-            Ok(()) => "; its refresh token was revoked",
+        match revocation.await {
+            Ok(()) => TokenOutcome::Revoked,
             Err(error) => {
                 self.failures.add(
                     format!(
@@ -437,7 +433,7 @@ impl LogoutContext<'_> {
                     "if the token may have been copied, end the session directly at the identity \
                      provider",
                 );
-                " on this machine"
+                TokenOutcome::Failed
             }
         }
     }

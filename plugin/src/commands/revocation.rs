@@ -32,7 +32,6 @@ use gatepass_client::os::clock::Clock;
 use gatepass_client::os::terminal::Ui;
 use gatepass_client::text::escape::Escaped;
 use gatepass_terminal::Screen;
-use gatepass_terminal::message::{self, Kind};
 use overview::ObjectList;
 use report::NOT_SEEN;
 use serde::Deserialize as _;
@@ -55,6 +54,9 @@ pub enum RevocationError {
     NoKubectl(#[source] io::Error),
     #[error("kubectl failed; see its error above")]
     Kubectl(Failure),
+    /// The request to create the revocations may not have reached the API server.
+    #[error("kubectl failed, so the user may still have access; see its error above")]
+    Undelivered(Failure),
     #[error("nothing was revoked: {0}")]
     Refused(String),
     /// The revocations were created, but nothing is known to enforce them.
@@ -140,6 +142,11 @@ impl CommandError for RevocationError {
             }
             Self::Kubectl(Failure::UnknownResource) => {
                 "select a cluster that has Gatepass's Revocation resource with --context".into()
+            }
+            Self::Undelivered(failure) => {
+                let bypass = "if the gateway or issuer is down, repeat the command with \
+                              --kubeconfig and an administrator's kubeconfig";
+                Vec::from_iter(failure.hint().into_iter().chain([bypass])).join("\n  next: ")
             }
             Self::Kubectl(failure) => failure.hint()?.into(),
             Self::Refused(_)
@@ -250,10 +257,9 @@ fn confirm(
 
     let result = "The revocation is in effect.";
     let undo = format!("To undo it: kubectl gatepass unrevoke {names}");
-    let text = if let Some(screen) = Screen::stdout() {
+    let text = if Screen::stdout().is_some() {
         lines.push(undo);
-        let text = summary::describe(result, command, targets, &revocations[0], &lines);
-        message::format(&text, Kind::Notice, screen)
+        summary::describe(result, command, targets, &revocations[0], &lines)
     } else {
         lines.insert(0, report::new_logins_note(targets, command.block).into());
         format!("{result} {undo}\n{}", lines.join("\n"))
@@ -282,8 +288,13 @@ fn create(command: &RevokeArgs, revocations: &[Revocation]) -> Result<(), Revoca
     let output = output.map(|output| format!("--output={output}"));
     create.extend(output.as_deref());
 
-    kubectl::run(&command.connection, &create, Show::Everything)?;
-    Ok(())
+    match kubectl::run(&command.connection, &create, Show::Everything) {
+        Ok(_) => Ok(()),
+        Err(error) if error.failure().may_be_outage() => {
+            Err(RevocationError::Undelivered(error.failure()))
+        }
+        Err(error) => Err(error.into()),
+    }
 }
 
 /// Reads the statuses once the replicas have written them. A status that cannot be read is empty,
@@ -327,7 +338,7 @@ pub fn revocations(
         if let Ok(ObjectList { items }) = serde_json::from_slice(&json) {
             let objects = items.iter().map(|item| (None, item));
             let table = overview::render(objects, clock.now(), screen);
-            return writeln!(out, "{table}").map_err(Error::Output);
+            return write!(out, "{table}").map_err(Error::Output);
         }
     }
 

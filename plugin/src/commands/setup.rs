@@ -33,7 +33,6 @@ use gatepass_client::config::trusted_issuers::{self, TrustedIssuer};
 use gatepass_client::error::Error;
 use gatepass_client::os::terminal::Ui;
 use gatepass_client::text::escape::{self, Escaped};
-use gatepass_terminal::progress::wait_for;
 use kubeconfig::{Kubeconfig, merge};
 use serde_json::Value;
 use yaml_file::{YamlFile, prepare_all};
@@ -50,8 +49,7 @@ pub async fn setup(
     out: &mut impl Write,
 ) -> Result<(), Error> {
     let old_pins = ctx.trusted_issuers().find(ctx.issuer)?;
-    let contact = contact_issuer(command, ctx, old_pins.as_ref());
-    let (pins, discovery) = wait_for(ctx.issuer.as_str(), contact).await?;
+    let (pins, discovery) = contact_issuer(command, ctx, old_pins.as_ref()).await?;
 
     let read_kubeconfig = || Kubeconfig::read(command.kubeconfig.as_deref(), env);
     let mut kubeconfig = read_kubeconfig()?;

@@ -39,6 +39,7 @@ use gatepass_client::os::terminal::{Terminal, Ui};
 use gatepass_client::session::Session;
 use gatepass_client::store::{Entry, Store};
 use gatepass_client::text::escape::{self, Escaped};
+use gatepass_terminal::wait::pause_notices;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use tokio::io::BufReader;
@@ -312,6 +313,8 @@ impl Forwarder<'_> {
             .spawn()
             .map_err(SshError::NoSsh)?;
 
+        // ssh owns the terminal now.
+        let _pause = pause_notices();
         let mut in_flight = FuturesUnordered::new();
         let mut stream_renewals: FuturesUnordered<_> = self
             .allowed_issuers

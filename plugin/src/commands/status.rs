@@ -150,13 +150,7 @@ pub fn status(
             tracing::warn!("{warning}");
         }
 
-        text::print_rows(
-            &rows,
-            &sessions.open,
-            contexts.current.as_ref(),
-            system.env,
-            out,
-        )?;
+        text::print_rows(&rows, &sessions.open, contexts, system.env, out)?;
         text::print_break_glass(paths, now, out)
     })
 }

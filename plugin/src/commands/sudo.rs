@@ -24,6 +24,7 @@ use gatepass_client::keys::{CredentialKey, sha256_base64url};
 use gatepass_client::os::clock::sleep;
 use gatepass_client::os::platform::Signals;
 use gatepass_client::text::escape::{Escaped, argument};
+use gatepass_terminal::wait;
 pub use list::list;
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -152,6 +153,8 @@ async fn wait_for_token(
     let mut last_response = Instant::now();
     let mut next_poll = last_response;
     while request.state == State::Waiting {
+        // The issuer holds each poll open, which does not make it slow.
+        let _pause = wait::pause_notices();
         sleep_until(next_poll).await;
         next_poll = Instant::now() + POLL_INTERVAL;
         match issuer.wait_for_sudo_decision(&ticket).await {

@@ -19,7 +19,7 @@ use time::format_description::well_known::Rfc3339;
 use crate::cli::{ConnectionArgs, OutputFormat};
 use crate::command_line::CommandLine;
 use crate::kubernetes::api::ApiError;
-use crate::output::{print, table};
+use crate::output::{COLUMN_GAP, cell, print};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(into = "&str")]
@@ -229,52 +229,26 @@ pub fn print_outcomes<'a, T: 'a>(
     rows: impl IntoIterator<Item = &'a Row<T>>,
     out: &mut impl Write,
 ) -> io::Result<()> {
-    if let Some(screen) = Screen::stdout() {
-        return writeln!(
-            out,
-            "{}",
-            outcomes_for_screen(&Vec::from_iter(rows), screen)
-        );
-    }
-
-    let rows = rows.into_iter().map(|row| {
-        [
-            row.cluster.clone(),
-            <&str>::from(row.reply.outcome).into(),
-            row.time.clone(),
-            row.reply.message.clone().unwrap_or_default(),
-        ]
-    });
-    table(["CLUSTER", "OUTCOME", "TIME", "MESSAGE"], rows, out)
+    let screen = Screen::stdout().unwrap_or_default();
+    let rows = Vec::from_iter(rows.into_iter().map(|row| outcome_cells(row, screen)));
+    let header = ["CLUSTER", "OUTCOME", "TIME", "MESSAGE"];
+    write!(out, "{}", screen.table(&header, &rows, COLUMN_GAP))
 }
 
-/// Puts each message below its row, because it is too long for a column.
-fn outcomes_for_screen<T>(rows: &[&Row<T>], screen: Screen) -> String {
-    let cells = rows.iter().map(|row| {
-        let outcome = row.reply.outcome;
-        let tone = if outcome.is_success() {
-            Tone::Success
-        } else {
-            Tone::Failure
-        };
-        let cluster = Escaped(&row.cluster).to_string();
-        // In the last column, the color's escape sequences cannot disturb the alignment.
-        [
-            cluster,
-            row.time.clone(),
-            screen.paint(tone, outcome.into()),
-        ]
-    });
-    let table = gatepass_escape::align_columns(["CLUSTER", "TIME", "OUTCOME"], cells, 3);
+fn outcome_cells<T>(row: &Row<T>, screen: Screen) -> [String; 4] {
+    let outcome = row.reply.outcome;
+    let tone = if outcome.is_success() {
+        Tone::Success
+    } else {
+        Tone::Failure
+    };
 
-    let mut lines: Vec<_> = table.lines().map(str::to_owned).collect();
-    for (line, row) in lines.iter_mut().skip(1).zip(rows) {
-        if let Some(message) = &row.reply.message {
-            line.push('\n');
-            line.push_str(&screen.wrap(&format!("  {}", Escaped(message)), 2));
-        }
-    }
-    lines.join("\n")
+    [
+        cell(&row.cluster),
+        screen.paint(tone, outcome.into()),
+        cell(&row.time),
+        cell(row.reply.message.as_deref().unwrap_or_default()),
+    ]
 }
 
 /// Prints a table of the clusters that failed, if any. It follows the output of a list command,
@@ -505,19 +479,19 @@ mod tests {
     }
 
     #[test]
-    fn screen_shows_an_escaped_message_below_its_row() {
+    fn message_cannot_imitate_a_row() {
         let failure = Reply::failure(Outcome::Failed, "denied\nus revoked".into(), None);
         let receipt = receipt(vec![
             ("eu", failure),
             ("us", Reply::new(Outcome::Revoked, ())),
         ]);
-        let rows = Vec::from_iter(&receipt.clusters);
+        let mut out = Vec::new();
+        print_outcomes(&receipt.clusters, &mut out).unwrap();
 
-        insta::assert_snapshot!(outcomes_for_screen(&rows, Screen::with_columns(80)), @r"
-        CLUSTER   TIME                   OUTCOME
-        eu        1970-01-01T00:00:00Z   failed
-          denied\u{a}us revoked
-        us        1970-01-01T00:00:00Z   revoked
+        insta::assert_snapshot!(String::from_utf8(out).unwrap(), @r"
+        CLUSTER   OUTCOME   TIME                   MESSAGE
+        eu        failed    1970-01-01T00:00:00Z   denied\u{a}us revoked
+        us        revoked   1970-01-01T00:00:00Z   -
         ");
     }
 

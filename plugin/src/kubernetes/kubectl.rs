@@ -3,9 +3,7 @@
 
 mod failure;
 
-use std::env::{split_paths, var_os};
-use std::fs::File;
-use std::io::{self, IsTerminal as _, Read as _, Write as _};
+use std::io::{self, IsTerminal as _, Write as _};
 use std::pin::pin;
 use std::process::{Output, Stdio};
 use std::time::Duration;
@@ -15,10 +13,10 @@ use futures_util::future::join;
 use gatepass_client::os::runtime::block_on;
 use gatepass_client::os::terminal::dialog::RELAY_VARIABLE;
 use gatepass_client::text::escape::Escaped;
-use gatepass_terminal::progress;
+use gatepass_terminal::wait::wait_for;
 use serde_json::{Deserializer, Value};
-use tokio::io::{AsyncRead, AsyncReadExt as _};
-use tokio::process::{Child, Command};
+use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, BufReader};
+use tokio::process::{Child, ChildStderr, Command};
 
 use super::nesting;
 use crate::cli::ConnectionArgs;
@@ -32,6 +30,10 @@ const PIPE_CAPACITY: usize = 64 * 1024;
 /// Keeps kuberlr, the kubectl of Rancher Desktop, from asking the cluster for its version first.
 /// gcloud's kubectl still asks, but the plugin then starts no login.
 const KUBERLR_VARIABLE: &str = "KUBERLR_RESOLVING_VERSION";
+
+/// `kubectl create` adds this even to a failed connection. No command of ours has that flag.
+const VALIDATION_ADVICE: &[u8] =
+    b"; if you choose to ignore these errors, turn validation off with --validate=false\n";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Show {
@@ -157,9 +159,6 @@ pub(crate) fn command(connection: &ConnectionArgs, args: &[&str]) -> Command {
 }
 
 async fn execute(kubectl: &mut Command, show: Show) -> Result<Output, KubectlError> {
-    let may_use_terminal = show != Show::Nothing || is_script();
-    let _pause = may_use_terminal.then(progress::pause);
-
     let (stdin, stdout) = match show {
         Show::Everything => (Stdio::inherit(), Stdio::inherit()),
         Show::Messages => (Stdio::inherit(), Stdio::piped()),
@@ -182,19 +181,6 @@ async fn execute(kubectl: &mut Command, show: Show) -> Result<Output, KubectlErr
         .map_err(KubectlError::Spawn)
 }
 
-/// Whether the kubectl in PATH is a script, which may open the terminal to ask a question.
-#[expect(
-    clippy::disallowed_methods,
-    reason = "kubectl is started from the PATH of this process"
-)]
-fn is_script() -> bool {
-    let search_path = var_os("PATH").unwrap_or_default();
-    let file = split_paths(&search_path).find_map(|dir| File::open(dir.join("kubectl")).ok());
-
-    let mut start = [0; 2];
-    file.is_some_and(|mut file| file.read_exact(&mut start).is_ok()) && start == *b"#!"
-}
-
 /// Collects kubectl's output. Shows its messages as they arrive, because they may prompt for a
 /// login.
 async fn wait_for_exit(mut child: Child, show: Show) -> io::Result<Output> {
@@ -204,7 +190,7 @@ async fn wait_for_exit(mut child: Child, show: Show) -> io::Result<Output> {
     let status = {
         let mut reading = pin!(join(
             read_pipe(child.stdout.take(), &mut stdout, Show::Nothing),
-            read_pipe(child.stderr.take(), &mut stderr, show),
+            read_messages(child.stderr.take(), &mut stderr, show),
         ));
         tokio::select! {
             _ = &mut reading => child.wait().await?,
@@ -220,6 +206,15 @@ async fn wait_for_exit(mut child: Child, show: Show) -> io::Result<Output> {
         stdout,
         stderr,
     })
+}
+
+/// Announces only the wait for the first message, after which kubectl may be waiting for the user.
+async fn read_messages(pipe: Option<ChildStderr>, content: &mut Vec<u8>, show: Show) {
+    let mut pipe = pipe.map(|pipe| BufReader::with_capacity(PIPE_CAPACITY, pipe));
+    if let Some(pipe) = &mut pipe {
+        let _ = wait_for("kubectl", pipe.fill_buf()).await;
+    }
+    read_pipe(pipe, content, show).await;
 }
 
 async fn read_pipe(pipe: Option<impl AsyncRead + Unpin>, content: &mut Vec<u8>, show: Show) {
@@ -268,7 +263,10 @@ impl Show {
 
         let lines = text.split_inclusive(|&byte| byte == b'\n');
         for line in lines.filter(|line| !is_watch_log(line)) {
-            let _ = io::stderr().write_all(line);
+            let _ = match line.strip_suffix(VALIDATION_ADVICE) {
+                Some(error) => writeln!(io::stderr(), "{}", String::from_utf8_lossy(error)),
+                None => io::stderr().write_all(line),
+            };
         }
     }
 }

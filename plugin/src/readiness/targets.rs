@@ -9,7 +9,6 @@ use gatepass_break_glass::kit::{Kit, Server, pinned_ca};
 use gatepass_client::text::escape::Escaped;
 use gatepass_client::text::hints::SETUP_HINT;
 use gatepass_client::text::server::same_url;
-use gatepass_terminal::progress::wait_for;
 use time::OffsetDateTime;
 
 use crate::break_glass::error::BreakGlassError;
@@ -53,12 +52,10 @@ impl<'a> KitTargets<'a> {
             None => selection.contexts.iter().map(Candidate::from).collect(),
         };
         let probe = async |candidate: &Candidate<'a>| {
-            let endpoint = candidate.endpoint.as_ref();
-            let server = endpoint.map_or(candidate.name, |endpoint| endpoint.url.as_str());
             let target = KitTarget {
                 name: candidate.name,
                 context: candidate.context,
-                route: wait_for(server, candidate.probe(kit, kit_arg, timeout)).await,
+                route: candidate.probe(kit, kit_arg, timeout).await,
                 is_required: kit.payload().fleet,
             };
             (target, Instant::now())

@@ -11,7 +11,9 @@ use futures_util::FutureExt as _;
 use gatepass_client::config::settings::Environment;
 use gatepass_client::error::{CommandError, Error};
 use gatepass_client::os::platform::Signals;
+use gatepass_client::os::terminal::dialog;
 use gatepass_client::text::escape::Escaped;
+use gatepass_terminal::{Screen, wait};
 use tokio::process::Command;
 
 use super::credential_dir::{CredentialDir, KubeconfigSpec};
@@ -115,6 +117,8 @@ impl<'a> Program<'a> {
             .envs(terraform_variables);
         let mut child = command.spawn().map_err(ProgramError::from)?;
 
+        // The program owns the terminal now.
+        let _pause = wait::pause_notices();
         let mut background = pin!(background.fuse());
         let status = loop {
             tokio::select! {
@@ -124,6 +128,10 @@ impl<'a> Program<'a> {
             }
         };
 
+        let was_killed = status.code().is_none();
+        if was_killed {
+            end_line();
+        }
         propagate_exit(status)
     }
 }
@@ -174,7 +182,20 @@ pub async fn unless_interrupted<T>(
 
     tokio::select! {
         result = work => result,
-        _ = signals.next() => Err(Error::ChildExited(SIGINT_EXIT_CODE)),
+        () = interruption(signals) => Err(Error::ChildExited(SIGINT_EXIT_CODE)),
+    }
+}
+
+/// Waits for a signal that ends the command.
+pub async fn interruption(signals: &mut Signals) {
+    signals.next().await;
+    end_line();
+}
+
+/// Moves past the terminal's `^C`. A shell does so only if the signal has killed its own child.
+fn end_line() {
+    if Screen::stderr().is_some() {
+        dialog::write("\n");
     }
 }
 

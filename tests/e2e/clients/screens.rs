@@ -1,4 +1,4 @@
-//! Colors, progress and layout at a terminal, and their absence everywhere else.
+//! Colors, notices and layout at a terminal, and their absence everywhere else.
 
 use std::net::TcpListener;
 use std::os::unix::process::ExitStatusExt as _;
@@ -46,7 +46,7 @@ fn colors_appear_only_for_a_user_at_a_terminal() {
 }
 
 #[test]
-fn ctrl_c_erases_the_line_that_names_a_silent_server() {
+fn setup_names_a_silent_server() {
     let alice = Machine::without_idp(&DIRS.dir("silent"), None, None);
     let server = TcpListener::bind("127.0.0.1:0").expect("a port is free");
     let port = server.local_addr().expect("the socket is bound").port();
@@ -55,14 +55,12 @@ fn ctrl_c_erases_the_line_that_names_a_silent_server() {
     let mut setup = start(&alice, &format!("exec kubectl-gatepass setup {url}"));
     setup.wait_for(&format!("Waiting for {url}"));
     setup.press("\x03");
-    setup.wait_for_any(&[]);
 
-    assert!(!setup.screen().contains("Waiting"), "{}", setup.screen());
     assert_eq!(setup.finish().status.signal(), Some(Signal::INT.as_raw()));
 }
 
 #[test]
-fn ctrl_c_erases_the_line_that_names_a_pending_login() {
+fn logout_names_a_pending_login() {
     let world = World::behind_gateway(&DIRS, "pending");
     let alice = world.machine_via_gateway("alice");
     alice.whoami();
@@ -71,10 +69,40 @@ fn ctrl_c_erases_the_line_that_names_a_pending_login() {
 
     let mut logout = start(&alice, "exec kubectl-gatepass logout");
     logout.wait_for("Waiting for another command's login");
-    logout.press("\x03");
-    logout.wait_for_any(&[]);
+}
 
-    assert!(!logout.screen().contains("Waiting"), "{}", logout.screen());
+#[test]
+fn commands_explain_a_frozen_issuer() {
+    let world = World::behind_gateway(&DIRS, "frozen");
+    let alice = world.machine_via_gateway("alice");
+    alice.whoami();
+    start(&alice, "kubectl-gatepass login").finish().expect_ok();
+    alice.whoami();
+    world.issuer.signal("STOP");
+
+    for command in ["lend --read -- true", "requests"] {
+        start(&alice, &format!("exec kubectl-gatepass {command}")).wait_for("Waiting for https://");
+    }
+    let revoke = start(&alice, "kubectl-gatepass revoke --user=nobody").finish();
+    let logout = start(&alice, "kubectl-gatepass logout").finish();
+    world.issuer.signal("CONT");
+
+    assert_contains(&revoke.output, "Waiting for kubectl");
+    assert_contains(&revoke.output, "may still have access");
+    assert!(!revoke.output.contains("--validate"), "{}", revoke.output);
+    assert_contains(&logout.output, "revoke --user=alice");
+}
+
+#[test]
+fn ctrl_c_ends_lend_on_a_new_line() {
+    let world = World::behind_gateway(&DIRS, "interrupted");
+    let alice = world.machine_via_gateway("alice");
+    alice.whoami();
+
+    let mut lend = start(&alice, "exec kubectl-gatepass lend --read");
+    lend.wait_for("/k8s/config …\r\n");
+    lend.press("\x03");
+    lend.wait_for("\n");
 }
 
 #[test]
@@ -87,6 +115,10 @@ fn terminal_gets_summaries_that_a_pipe_does_not() {
         world.cluster.admin_kubeconfig().display()
     );
 
+    assert_contains(
+        &shown("kubectl-gatepass status"),
+        "not logged in to https://",
+    );
     assert_contains(&shown("kubectl get --raw /api"), "logged in as alice\n");
     assert_contains(
         &shown("kubectl-gatepass logout"),

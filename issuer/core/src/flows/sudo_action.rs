@@ -75,6 +75,7 @@ impl Cluster {
         };
 
         let (_, user) = self.map_identity(&caller, None)?;
+        audit.display_name = user.username().to_owned();
         let participant = Participant {
             cluster: self,
             revocations,

@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 
 use gatepass_escape::{argument, sanitize};
+use gatepass_terminal::Screen;
 use jiff::SignedDuration;
 use serde::Serialize;
 
@@ -113,7 +114,9 @@ pub(super) fn table(sessions: &[Summary]) -> String {
     let headings = [
         "ID", "DURATION", "USER", "POD", "RESULT", "ROLE", "REASON", "COMMAND",
     ];
-    gatepass_escape::align_columns(headings, sessions.iter().map(Summary::row), 2)
+    let rows = Vec::from_iter(sessions.iter().map(Summary::row));
+    let screen = Screen::stdout().unwrap_or_default();
+    screen.table(&headings, &rows, 2)
 }
 
 /// Formats the session details that are printed before a replay or a text export.

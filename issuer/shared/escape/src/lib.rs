@@ -18,7 +18,6 @@ use icu_properties::{CodePointMapData, CodePointSetData};
 pub use joiner::JOINERS;
 pub use sanitize::sanitize;
 pub use typed::check_typed_name;
-use unicode_width::UnicodeWidthStr as _;
 
 /// Displays an untrusted string. Control, format and invisible characters, such as bidi overrides,
 /// appear as `\u{…}`, so that a claim or an error description cannot move the cursor, reorder a
@@ -197,39 +196,6 @@ fn is_blank(c: char) -> bool {
         c,
         '\u{2800}' | '\u{13441}' | '\u{13442}' | '\u{16fe4}' | '\u{1d159}'
     )
-}
-
-/// Aligns a table for a terminal, with at least `gap` spaces between columns. The cells must
-/// already be escaped.
-pub fn align_columns<const N: usize>(
-    header: [&str; N],
-    rows: impl Iterator<Item = [String; N]>,
-    gap: usize,
-) -> String {
-    let rows: Vec<_> = [header.map(str::to_owned)]
-        .into_iter()
-        .chain(rows)
-        .collect();
-
-    let widths: [usize; N] = std::array::from_fn(|column| {
-        rows.iter()
-            .map(|row| row[column].width())
-            .max()
-            .unwrap_or(0)
-    });
-
-    let pad =
-        |(cell, width): (&String, usize)| cell.clone() + &" ".repeat(width + gap - cell.width());
-    let line = |row: &[String; N]| {
-        row.iter()
-            .zip(widths)
-            .map(pad)
-            .collect::<String>()
-            .trim_end()
-            .to_owned()
-            + "\n"
-    };
-    rows.iter().map(line).collect()
 }
 
 #[cfg(test)]

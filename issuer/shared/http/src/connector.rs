@@ -5,6 +5,7 @@ use std::time::Duration;
 use std::{env, fmt};
 
 use gatepass_api::proxy;
+use gatepass_terminal::wait::wait_for;
 use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
 use hyper::body::Bytes;
 use hyper::header::{HeaderMap, HeaderValue, USER_AGENT};
@@ -87,6 +88,8 @@ pub struct Connector {
     client: Client<Dialer<MaybeHttpsStream<Stream>>, Full<Bytes>>,
     /// The server's URL, without a trailing slash.
     base: String,
+    /// Names the server to the user, without any password in its URL.
+    origin: String,
     /// Headers for every request.
     pub headers: HeaderMap,
     pub max_response_bytes: usize,
@@ -129,6 +132,7 @@ impl Connector {
         Ok(Self {
             client,
             base: url.as_str().trim_end_matches('/').into(),
+            origin: url.origin().ascii_serialization(),
             headers: HeaderMap::from_iter([(USER_AGENT, HeaderValue::from_static(user_agent))]),
             max_response_bytes: MAX_RESPONSE_BYTES,
         })
@@ -150,7 +154,8 @@ impl Connector {
         *request.uri_mut() = url.parse().map_err(|_| Error::Url)?;
         request.headers_mut().extend(self.headers.clone());
 
-        let response = timeout(REQUEST_TIMEOUT, self.exchange(request)).await;
+        let exchange = wait_for(&self.origin, self.exchange(request));
+        let response = timeout(REQUEST_TIMEOUT, exchange).await;
         response.map_err(|_| Error::Timeout)?
     }
 

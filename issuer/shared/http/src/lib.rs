@@ -2,8 +2,9 @@
 //! response parsing ([`oauth`]), diagnosis of proxies in front of the gateway ([`probe`]), and
 //! connections through proxies and tunnels ([`connector`], [`dialer`]).
 //!
-//! This crate may depend on `gatepass-api` and on libraries for HTTP clients, OAuth and TLS. The
-//! plugin includes it, so it must not depend on `gatepass-core` or a Kubernetes client.
+//! This crate may depend on `gatepass-api`, `gatepass-terminal` and libraries for HTTP clients,
+//! OAuth and TLS. The plugin includes it, so it must not depend on `gatepass-core` or a Kubernetes
+//! client.
 
 pub mod connector;
 pub mod dialer;

@@ -1,35 +1,30 @@
-//! Colors, wrapping and [`progress`] for a user at a terminal. Shared by the plugin and the issuer.
+//! Colors, tables and notices of a [`wait`], shared by the plugin and the issuer.
 //!
 //! **Start at [`Screen`].** A stream has one only if it is a terminal and the program has called
-//! [`enable`], so output for a pipe or a file never depends on this crate. Escape untrusted text
+//! [`enable`], so output for a pipe or a file never depends on a terminal. Escape untrusted text
 //! before passing it to a screen.
 //!
 //! This crate may depend on no other Gatepass crate than `gatepass-escape`.
 
-pub mod message;
-pub mod progress;
+mod table;
+pub mod wait;
 mod wrap;
 
 use std::io::{self, IsTerminal as _};
-use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 
+use anstream::adapter::strip_str;
 use anstream::{AutoStream, ColorChoice};
 use anstyle::{AnsiColor, Style};
+pub use table::EMPTY_CELL;
 use terminal_size::{Height, Width, terminal_size_of};
-pub use wrap::{shorten, split_command};
+use unicode_width::UnicodeWidthStr as _;
 
-static LAYOUT: OnceLock<Layout> = OnceLock::new();
-
-/// What happens to a [`message`] that is wider than the terminal.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Layout {
-    Unwrapped,
-    Wrapped,
-}
+static IS_ENABLED: AtomicBool = AtomicBool::new(false);
 
 /// Declares that the command's terminal, if it has one, is read by a user.
-pub fn enable(layout: Layout) {
-    LAYOUT.get_or_init(|| layout);
+pub fn enable() {
+    IS_ENABLED.store(true, Ordering::Relaxed);
 }
 
 /// The palette. It uses the basic colors, which the terminal's theme keeps readable.
@@ -63,13 +58,13 @@ pub struct Screen {
 impl Screen {
     pub fn stdout() -> Option<Self> {
         let stream = io::stdout();
-        let is_screen = LAYOUT.get().is_some() && stream.is_terminal();
+        let is_screen = IS_ENABLED.load(Ordering::Relaxed) && stream.is_terminal();
         is_screen.then(|| Self::new(terminal_size_of(&stream), AutoStream::choice(&stream)))
     }
 
     pub fn stderr() -> Option<Self> {
         let stream = io::stderr();
-        let is_screen = LAYOUT.get().is_some() && stream.is_terminal();
+        let is_screen = IS_ENABLED.load(Ordering::Relaxed) && stream.is_terminal();
         is_screen.then(|| Self::new(terminal_size_of(&stream), AutoStream::choice(&stream)))
     }
 
@@ -100,9 +95,12 @@ impl Screen {
         format!("{style}{text}{style:#}")
     }
 
-    /// Wraps one line between words, and indents its continuations by `indent` columns. A URL,
-    /// path or command overflows instead of being split.
-    pub fn wrap(self, line: &str, indent: usize) -> String {
-        wrap::wrap(line, self.columns, indent)
+    fn fits(self, width: usize) -> bool {
+        self.columns == 0 || width <= self.columns
     }
+}
+
+/// The columns that `text` occupies, whether or not it is painted.
+fn display_width(text: &str) -> usize {
+    strip_str(text).to_string().width()
 }

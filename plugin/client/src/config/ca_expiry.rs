@@ -1,5 +1,5 @@
 //! Warns before a pinned CA certificate expires. If the CA was renewed with the same key, the issuer
-//! sees no problem, but kubectl still has the first certificate.
+//! sees no problem, but this machine still has the first certificate.
 
 use pem::Pem;
 use time::OffsetDateTime;
@@ -17,8 +17,8 @@ pub fn warning(pins: &TrustedIssuer, now: OffsetDateTime) -> Option<String> {
     let verb = if expiry < now { "expired" } else { "expires" };
 
     Some(format!(
-        "your copy of the CA certificate of {} {verb} on {}, and kubectl does not accept an \
-         expired CA",
+        "your copy of the CA certificate of {} {verb} on {}, and an expired CA cannot verify the \
+         issuer",
         Escaped(&pins.url),
         expiry.date()
     ))

@@ -6,6 +6,7 @@ use gatepass_http::oauth::login_probe::{LoginRequest, Verdict, loopback_redirect
 use url::Url;
 
 use super::{OauthError, Provider};
+use crate::http;
 
 /// What a provider says to a client's login requests.
 #[must_use]
@@ -34,7 +35,7 @@ impl Provider {
             parameters: &parameters,
         };
         let get = async |url: Url| {
-            let response = self.http.get(url).send().await;
+            let response = http::execute(self.http.get(url)).await;
             response.map(|response| (response.status(), response.headers().clone()))
         };
 

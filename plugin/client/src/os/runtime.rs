@@ -2,8 +2,6 @@
 
 use std::io;
 
-use gatepass_terminal::progress;
-
 #[derive(Debug, thiserror::Error)]
 #[error("failed to start the async runtime: {0}")]
 pub struct RuntimeError(#[from] io::Error);
@@ -13,9 +11,8 @@ pub struct RuntimeError(#[from] io::Error);
 pub fn block_on<T>(future: impl Future<Output = T>) -> Result<T, RuntimeError> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
-        .on_thread_start(progress::hold_signals)
         .build()?;
-    let output = runtime.block_on(progress::show(future));
+    let output = runtime.block_on(Box::pin(future));
     runtime.shutdown_background();
     Ok(output)
 }

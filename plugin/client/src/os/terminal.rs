@@ -2,12 +2,12 @@
 
 pub mod dialog;
 
-use std::io::{self, BufRead as _, IsTerminal as _, Write as _};
+use std::io::{self, BufRead as _, Write as _};
 use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-use gatepass_terminal::message::{self, Kind};
+use gatepass_terminal::{Screen, Tone};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
@@ -15,6 +15,9 @@ use crate::os::platform::{
     LineEditor, can_read_stdin, drain_input, is_in_raw_mode, process_ancestry, stdin_lines,
 };
 use crate::text::escape;
+
+/// Tells our messages from those of kubectl.
+const MESSAGE_PREFIX: &str = "kubectl-gatepass: ";
 
 /// Shows messages and prompts to the user.
 pub trait Ui: Sync {
@@ -224,16 +227,6 @@ pub(crate) fn columns() -> usize {
     terminal_size::terminal_size_of(io::stderr()).map_or(0, |(width, _)| width.0.into())
 }
 
-/// The width of the terminal on stdout, if there is one.
-pub fn stdout_columns() -> Option<usize> {
-    /// For a terminal that reports no size.
-    const DEFAULT_COLUMNS: usize = 80;
-
-    let size = terminal_size::terminal_size_of(io::stdout());
-    let columns = size.map_or(DEFAULT_COLUMNS, |(width, _)| width.0.into());
-    io::stdout().is_terminal().then_some(columns)
-}
-
 /// Shows why the command failed.
 pub fn show_error(text: &str) {
     let text = escape::message(text);
@@ -241,33 +234,15 @@ pub fn show_error(text: &str) {
         // k9s shows only a plugin's exit code, so draw the error directly on its screen. Write near
         // the bottom, where its tables are usually empty and are not redrawn, then restore the
         // cursor.
-        let lines: String = wrap_words(&text, 76)
-            .iter()
-            .map(|line| format!("\x1b[3G{line}\x1b[B"))
+        let wrapped = Screen::with_columns(75).wrap(&format!("{MESSAGE_PREFIX}{text}"), 0);
+        let lines: String = wrapped
+            .lines()
+            .map(|line| format!("\x1b[3G{} \x1b[B", line.trim()))
             .collect();
         format!("\x1b7\x1b[m\x1b[999H\x1b[9A{lines}\x1b8")
     } else {
-        message::for_stderr(&text, Kind::Error) + "\n"
+        let screen = Screen::stderr().unwrap_or_default();
+        format!("{}{text}\n", screen.paint(Tone::Failure, MESSAGE_PREFIX))
     };
     let _ = io::stderr().write_all(text.as_bytes());
-}
-
-/// Wraps text to `width` characters without breaking words.
-pub fn wrap_words(text: &str, width: usize) -> Vec<String> {
-    let mut lines = Vec::new();
-    for words in text.lines().map(str::split_whitespace) {
-        lines.push(String::new());
-        for word in words {
-            if let Some(line) = lines
-                .last_mut()
-                .filter(|line| line.len() + word.len() < width)
-            {
-                line.push_str(word);
-                line.push(' ');
-            } else {
-                lines.push(format!("{word} "));
-            }
-        }
-    }
-    lines
 }

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{io, thread};
 
-use gatepass_terminal::progress;
+use gatepass_terminal::wait::wait_for;
 use tokio::sync::oneshot;
 
 use crate::keys::sha256_hex;
@@ -97,10 +97,7 @@ impl Locks {
         // The blocking call returns as soon as the lock is free, but cannot be cancelled. It runs
         // on a detached thread, so that it never delays the runtime's shutdown. If it returns after
         // the timeout, the guard has no receiver and is dropped, which releases the lock.
-        let wait = move || {
-            progress::hold_signals();
-            drop(sender.send(lock(file)));
-        };
+        let wait = move || drop(sender.send(lock(file)));
         let unusable = |source| LockError::Unusable {
             path: path.clone(),
             source,
@@ -110,7 +107,14 @@ impl Locks {
             .spawn(wait)
             .map_err(unusable)?;
 
-        match tokio::time::timeout(timeout, receiver).await {
+        let release = tokio::time::timeout(timeout, receiver);
+        let result = match kind {
+            LockKind::Refresh | LockKind::Issue => {
+                wait_for("another command's renewal", release).await
+            }
+            _ => release.await,
+        };
+        match result {
             Ok(Ok(guard)) => guard.map_err(unusable),
             Ok(Err(_)) => Err(unusable(io::Error::other(
                 "the worker thread exited unexpectedly",

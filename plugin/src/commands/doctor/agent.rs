@@ -4,7 +4,7 @@ use gatepass_agent::Key;
 use gatepass_client::config::settings::Settings;
 use gatepass_client::ssh_agent::{AgentError, list_keys};
 use gatepass_client::text::escape::Escaped;
-use gatepass_terminal::progress::wait_for;
+use gatepass_terminal::wait::wait_for;
 use tokio::time::timeout;
 
 use super::{CHECK_TIMEOUT, CheckResult};

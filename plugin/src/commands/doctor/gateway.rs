@@ -10,7 +10,6 @@ use gatepass_client::http::Route;
 use gatepass_client::issuer::proxy::{Diagnosis, Target};
 use gatepass_client::store::Store;
 use gatepass_http::probe::Problem;
-use gatepass_terminal::progress::wait_for;
 
 use super::{CHECK_TIMEOUT, CheckResult};
 
@@ -41,7 +40,7 @@ pub(super) async fn check(
         CheckResult::unknown(CHECK, message, hint)
     };
 
-    let diagnosis = wait_for(url, target.diagnose(settings));
+    let diagnosis = target.diagnose(settings);
     let result = match tokio::time::timeout(PROBE_TIMEOUT, diagnosis).await {
         Ok(Ok(Some(Diagnosis::Passthrough))) => {
             CheckResult::ok(CHECK, format!("{url}: no proxy terminates or inspects TLS"))

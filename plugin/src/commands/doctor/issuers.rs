@@ -16,7 +16,6 @@ use gatepass_client::oidc::{Provider, Registration};
 use gatepass_client::os::clock::{Clock, describe_offset};
 use gatepass_client::store::Store;
 use gatepass_client::text::hints::{INSPECTION_HINT, SETUP_HINT, login_command};
-use gatepass_terminal::progress::wait_for;
 use time::Duration;
 
 use super::unused::UnusedIssuers;
@@ -183,7 +182,7 @@ async fn check_identity_provider(
         return result;
     };
 
-    let probe = wait_for(&idp.issuer, provider.probe_login(client));
+    let probe = provider.probe_login(client);
     match tokio::time::timeout(CHECK_TIMEOUT, probe).await {
         Ok(Registration::Accepted) => result,
         // This is not a failure, because a firewall may refuse the probe and admit a browser.
@@ -276,7 +275,7 @@ async fn run_probe(
     server: &str,
     probe: impl Future<Output = Result<CheckResult, Error>>,
 ) -> CheckResult {
-    match tokio::time::timeout(CHECK_TIMEOUT, wait_for(server, probe)).await {
+    match tokio::time::timeout(CHECK_TIMEOUT, Box::pin(probe)).await {
         Ok(Ok(line)) => line,
         Ok(Err(error)) => CheckResult::error(check, &error),
         Err(_) => CheckResult::failed(

@@ -8,7 +8,7 @@ use gatepass_client::error::HINT_MARKER;
 use gatepass_client::store::{Entry, Store};
 use gatepass_client::text::escape::{Escaped, argument};
 use gatepass_client::text::hints::SETUP_HINT;
-use gatepass_terminal::progress::wait_for;
+use gatepass_terminal::wait::wait_for;
 use serde_json::Value;
 
 use super::{CHECK_TIMEOUT, CheckResult, CheckStatus, MAX_HEAVY_CHECKS};

@@ -1,7 +1,6 @@
 //! The human-readable output of `doctor`.
 
-use gatepass_client::os::terminal::wrap_words;
-use gatepass_terminal::{Screen, Tone, split_command};
+use gatepass_terminal::{Screen, Tone};
 
 use super::{CheckResult, CheckStatus};
 
@@ -26,28 +25,14 @@ pub(super) fn format(result: &CheckResult, columns: Option<usize>) -> String {
         return format!("{labels}{}{hint}", result.message);
     };
 
-    let width = columns
-        .saturating_sub(labels.len())
-        .clamp(MIN_WIDTH, MAX_WIDTH);
-    let mut lines = wrap_words(&result.message, width);
-    lines.extend(hint.iter().flat_map(|hint| wrap_hint(hint, width)));
+    let room = columns.checked_sub(labels.len()).unwrap_or(MAX_WIDTH);
+    let message_column = Screen::with_columns(room.clamp(MIN_WIDTH, MAX_WIDTH));
+    let mut paragraphs = vec![message_column.wrap(&result.message, 0)];
+    paragraphs.extend(hint);
 
-    let lines: Vec<_> = lines.iter().map(|line| line.trim_end()).collect();
     let line_break = format!("\n{}", " ".repeat(labels.len()));
     let verdict = Screen::stdout().unwrap_or_default().paint(tone, state);
-    verdict + &labels[state.len()..] + &lines.join(&line_break)
-}
-
-/// Wraps prose, but keeps a command on one line, so that it can be pasted.
-fn wrap_hint(text: &str, width: usize) -> Vec<String> {
-    let Some((prose, command, rest)) = split_command(text) else {
-        return wrap_words(text, width);
-    };
-
-    let mut lines = wrap_words(prose, width);
-    lines.push(format!("  {command}"));
-    lines.extend(wrap_hint(rest, width));
-    lines
+    verdict + &labels[state.len()..] + &paragraphs.join("\n").replace('\n', &line_break)
 }
 
 #[cfg(test)]
@@ -55,11 +40,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn wraps_prose_but_not_commands() {
+    fn wraps_the_message_but_not_the_hint() {
         let result = CheckResult::warning(
             "kubeconfig",
             "the context was not tested, because you are not logged in",
-            "log in: kubectl gatepass login; then run: kubectl --context 'a;  b' auth whoami",
+            "run: kubectl --context 'a;  b' auth whoami",
         );
 
         assert_eq!(
@@ -67,10 +52,7 @@ mod tests {
             [
                 "WARNING  kubeconfig   the context was not tested,",
                 "                      because you are not logged in",
-                "                      next: log in:",
-                "                        kubectl gatepass login",
-                "                      then run:",
-                "                        kubectl --context 'a;  b' auth whoami",
+                "                      next: run: kubectl --context 'a;  b' auth whoami",
             ]
         );
     }

@@ -12,7 +12,7 @@ use gatepass_client::issuer::IssuerError;
 use gatepass_client::os::clock::Clock;
 use gatepass_client::session::Session;
 use gatepass_client::ssh_agent::{SshAgent, extra_timeout, with_signing_queue};
-use gatepass_terminal::progress::wait_for;
+use gatepass_client::text::escape::argument;
 use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 
@@ -46,7 +46,7 @@ pub(super) async fn revoke_everywhere(
             // After a rejection, continue with the next session. After a timeout, skip this
             // issuer's remaining sessions.
             let request = revoke_at(session, &usage.trusted, route, ctx.clock, &agent, None);
-            let result = timeout(request_timeout, wait_for(&usage.trusted.url, request)).await?;
+            let result = timeout(request_timeout, request).await?;
             outcome = outcome.and(result);
         }
         Ok::<_, Elapsed>(outcome)
@@ -122,9 +122,11 @@ fn describe_failure(usage: &SessionUse<'_>, reason: &str, clock: &dyn Clock) -> 
     );
 
     let session_id = credential.map(|cached| &cached.session);
-    let target_flag = match session_id.filter(|session_id| is_session_id(session_id)) {
-        Some(session_id) => format!("--session {session_id}"),
-        None => "--user NAME".into(),
+    let session_id = session_id.filter(|session_id| is_session_id(session_id));
+    let target_flag = match (session_id, &usage.username) {
+        (Some(session_id), _) => format!("--session {session_id}"),
+        (None, Some(username)) => format!("--user={}", argument(username, "<USER>")),
+        (None, None) => "--user NAME".into(),
     };
     let hint = format!(
         "to revoke it immediately, ask your platform team to run: kubectl gatepass revoke \
@@ -177,6 +179,8 @@ struct SessionUse<'s> {
     /// `sessions` includes a replaced session or one of another OIDC client, whose expiry and ID
     /// differ.
     credential: Option<Credential>,
+    /// The name in the stored credential, if all `sessions` belong to that user.
+    username: Option<String>,
 }
 
 /// Returns the issuers at which the session, or an earlier session that it replaced, was used. A
@@ -218,6 +222,8 @@ fn session_uses<'s>(
             .filter(|old| trusted.may_accept(old, now))
             .map(|old| &old.session)
             .collect();
+        let is_one_user = is_matching && replaced.iter().all(|old| old.subject == session.subject);
+        let username = credential.as_ref().map(|cached| cached.username.clone());
         let credential = credential.filter(|_| is_matching && replaced.is_empty());
 
         let mut sessions = replaced;
@@ -233,6 +239,7 @@ fn session_uses<'s>(
             routes,
             sessions,
             credential,
+            username: username.filter(|_| is_one_user),
         });
     }
     uses

@@ -5,46 +5,68 @@ use std::collections::BTreeSet;
 use gatepass_client::text::escape::Escaped;
 use gatepass_terminal::Screen;
 
+const UNSUPPORTED: &str = "the identity provider's discovery document has no usable \
+    revocation_endpoint, so a copy of the refresh token would work until it expires or you end the \
+    session at the provider";
+const UNREADABLE: &str = "the stored session was unreadable, so no cluster was notified and its \
+    refresh token was not revoked";
+
 pub(super) struct Summary {
-    /// Continues the sentence "logged out …". A semicolon starts each further fact.
-    pub(super) suffix: &'static str,
+    pub(super) refresh_token: TokenOutcome,
     pub(super) revoked_clusters: BTreeSet<String>,
+}
+
+/// What became of the session's refresh token.
+pub(super) enum TokenOutcome {
+    Absent,
+    Revoked,
+    Failed,
+    Unsupported,
+    Unreadable,
 }
 
 impl Summary {
     /// One line for each fact on a screen, and a single line otherwise.
     pub(super) fn message(self, session: &str, screen: Option<Screen>) -> String {
-        let separator = if screen.is_some() { "\n  " } else { "; " };
-        let mut message = format!(
-            "kubectl-gatepass: logged out of the Gatepass session from {session}{}",
-            self.suffix.replace("; ", separator)
-        );
+        let (extent, token_fact) = match self.refresh_token {
+            TokenOutcome::Absent => ("", None),
+            TokenOutcome::Revoked => ("", Some("its refresh token was revoked")),
+            TokenOutcome::Failed => (" on this machine", None),
+            TokenOutcome::Unsupported => (" on this machine", Some(UNSUPPORTED)),
+            TokenOutcome::Unreadable => (" on this machine only", Some(UNREADABLE)),
+        };
 
+        let mut facts = vec![format!(
+            "kubectl-gatepass: logged out of the Gatepass session from {session}{extent}"
+        )];
+        facts.extend(token_fact.map(String::from));
         if !self.revoked_clusters.is_empty() {
-            let clusters = Escaped(Vec::from_iter(self.revoked_clusters).join(", "));
-            message += &format!("{separator}the session is revoked in these clusters: {clusters}");
+            let names = Escaped(Vec::from_iter(self.revoked_clusters).join(", "));
+            facts.push(format!("the session is revoked in these clusters: {names}"));
         }
-        message
+
+        match screen {
+            Some(screen) => screen.wrap(&facts.join("\n  "), 4),
+            None => facts.join("; "),
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use gatepass_terminal::message::{self, Kind};
-
     use super::*;
 
     #[test]
     fn screen_has_one_fact_to_a_line() {
         let screen = Screen::with_columns(80);
         let summary = Summary {
-            suffix: "; its refresh token was revoked",
+            refresh_token: TokenOutcome::Revoked,
             revoked_clusters: ["eu".into(), "us".into()].into(),
         };
 
         let text = summary.message("https://idp.example.com (profile default)", Some(screen));
 
-        insta::assert_snapshot!(message::format(&text, Kind::Notice, screen), @"
+        insta::assert_snapshot!(text, @"
         kubectl-gatepass: logged out of the Gatepass session from
             https://idp.example.com (profile default)
           its refresh token was revoked

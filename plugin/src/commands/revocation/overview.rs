@@ -4,21 +4,15 @@ use gatepass_api::pruned::PrunedJson;
 use gatepass_api::revocation::status::Status;
 use gatepass_api::revocation::{CHECKED, Target, UNKNOWN_NAME};
 use gatepass_client::os::clock::from_rfc3339;
-use gatepass_client::text::escape::Escaped;
-use gatepass_terminal::{Screen, Tone, shorten};
+use gatepass_terminal::{Screen, Tone};
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 use time::{Duration, OffsetDateTime};
-use unicode_width::UnicodeWidthStr as _;
 
-/// The table fits this width, apart from rows with a long name or target.
-const TABLE_WIDTH: usize = 100;
+use crate::output::cell;
+
+const TITLES: [&str; 6] = ["NAME", "TARGET", "BLOCK", "EXPIRES", "STATUS", "REASON"];
 const GAP: usize = 2;
-/// A cell up to this width always widens its column. A longer one may shift its own row instead.
-const ALIGNED_WIDTH: usize = 22;
-/// The room that long cells in other rows leave for a reason.
-const REASON_WIDTH: usize = 16;
-const REASON_HEADER: &str = "REASON";
 
 /// The issuer names the revocations for logouts with these prefixes.
 const LOGOUT_PREFIXES: [&str; 2] = ["logout-", "backchannel-"];
@@ -36,14 +30,6 @@ fn pruned_items<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Value>
     Ok(items.into_iter().map(|item| item.0).collect())
 }
 
-/// One line of the table, escaped.
-struct Row {
-    /// The cells before the reason. The last one is the status.
-    cells: Vec<String>,
-    status_tone: Option<Tone>,
-    reason: String,
-}
-
 /// Lists blocks first, and only counts logouts. In a fleet, each object has its cluster's name.
 pub(super) fn render<'a>(
     objects: impl Iterator<Item = (Option<String>, &'a Value)>,
@@ -54,21 +40,24 @@ pub(super) fn render<'a>(
         objects.partition(|(_, object)| is_logout(object));
     listed.sort_by_key(|(_, object)| !is_block(object));
 
-    let mut rows = Vec::from_iter(listed.first().map(|(cluster, _)| header(cluster.is_some())));
-    for (cluster, object) in listed {
-        rows.push(row(cluster, object, now));
-    }
-    let widths = column_widths(&rows);
-    let mut lines: Vec<_> = rows.iter().map(|row| line(row, &widths, screen)).collect();
+    let is_fleet = listed.iter().any(|(cluster, _)| cluster.is_some());
+    let titles = Vec::from_iter(is_fleet.then_some("CLUSTER").into_iter().chain(TITLES));
+    let rows: Vec<_> = listed
+        .into_iter()
+        .map(|(cluster, object)| row(cluster, object, now, screen))
+        .collect();
 
     let hint = "For the whole table, add -o wide.";
-    match logouts.len() {
-        0 if lines.is_empty() => lines.push("No revocations found.".into()),
-        0 => {}
-        1 => lines.push(format!("1 logout is not shown. {hint}")),
-        count => lines.push(format!("{count} logouts are not shown. {hint}")),
+    let footer = match logouts.len() {
+        0 if rows.is_empty() => "No revocations found.\n".to_owned(),
+        0 => String::new(),
+        1 => format!("1 logout is not shown. {hint}\n"),
+        count => format!("{count} logouts are not shown. {hint}\n"),
+    };
+    if rows.is_empty() {
+        return footer;
     }
-    lines.join("\n")
+    screen.table(&titles, &rows, GAP) + &footer
 }
 
 fn is_block(object: &Value) -> bool {
@@ -80,17 +69,12 @@ fn is_logout(object: &Value) -> bool {
     !is_block(object) && LOGOUT_PREFIXES.iter().any(|start| name.starts_with(start))
 }
 
-fn header(is_fleet: bool) -> Row {
-    let cluster = is_fleet.then_some("CLUSTER");
-    let titles = ["NAME", "TARGET", "BLOCK", "EXPIRES", "STATUS"];
-    Row {
-        cells: cluster.into_iter().chain(titles).map(Into::into).collect(),
-        status_tone: None,
-        reason: REASON_HEADER.into(),
-    }
-}
-
-fn row(cluster: Option<String>, object: &Value, now: OffsetDateTime) -> Row {
+fn row(
+    cluster: Option<String>,
+    object: &Value,
+    now: OffsetDateTime,
+    screen: Screen,
+) -> Vec<String> {
     let spec = &object["spec"];
     let target = match Target::deserialize(&spec["target"]) {
         Ok(Target::Subject(account)) => {
@@ -110,18 +94,15 @@ fn row(cluster: Option<String>, object: &Value, now: OffsetDateTime) -> Row {
         other => (other, Tone::Failure),
     };
 
-    let cells = cluster.as_deref().into_iter().chain([
-        object["metadata"]["name"].as_str().unwrap_or("-"),
-        &target,
-        if is_block(object) { "yes" } else { "no" },
-        expiry.as_deref().unwrap_or("-"),
-        status,
-    ]);
-    Row {
-        cells: cells.map(|cell| Escaped(cell).to_string()).collect(),
-        status_tone: Some(tone),
-        reason: Escaped(spec["reason"].as_str().unwrap_or("-")).to_string(),
-    }
+    let cells = [
+        cell(object["metadata"]["name"].as_str().unwrap_or_default()),
+        cell(target),
+        cell(if is_block(object) { "yes" } else { "no" }),
+        cell(expiry.unwrap_or_default()),
+        screen.paint(tone, &cell(status)),
+        cell(spec["reason"].as_str().unwrap_or_default()),
+    ];
+    cluster.map(cell).into_iter().chain(cells).collect()
 }
 
 /// Rounds down, so that a block never appears to last longer than it does.
@@ -132,50 +113,6 @@ fn describe_expiry(remaining: Duration) -> String {
         hours @ 2.. => format!("in {hours}h"),
         _ => format!("in {}m", remaining.whole_minutes()),
     }
-}
-
-/// The widths that align the most cells, and still leave room for the reasons. They include the gap.
-fn column_widths(rows: &[Row]) -> Vec<usize> {
-    let Some((header, body)) = rows.split_first() else {
-        return Vec::new();
-    };
-
-    let widths_up_to = |limit: usize| {
-        let mut widths = Vec::new();
-        for (column, title) in header.cells.iter().enumerate() {
-            let cells = body.iter().map(|row| row.cells[column].width());
-            let widest = cells.filter(|&width| width <= limit).max();
-            widths.push(widest.unwrap_or(limit).max(title.len()) + GAP);
-        }
-        widths
-    };
-
-    (ALIGNED_WIDTH..TABLE_WIDTH)
-        .rev()
-        .map(widths_up_to)
-        .find(|widths| widths.iter().sum::<usize>() + REASON_WIDTH <= TABLE_WIDTH)
-        .unwrap_or_else(|| widths_up_to(ALIGNED_WIDTH))
-}
-
-fn line(row: &Row, widths: &[usize], screen: Screen) -> String {
-    let mut cells = Vec::new();
-    let mut position = 0;
-    let mut column_end = 0;
-    for (cell, width) in row.cells.iter().zip(widths) {
-        column_end += width;
-        let padding = usize::saturating_sub(column_end, position + cell.width()).max(GAP);
-        position += cell.width() + padding;
-        cells.push(format!("{cell}{}", " ".repeat(padding)));
-    }
-    if let (Some(status), Some(tone)) = (cells.last_mut(), row.status_tone) {
-        *status = screen.paint(tone, status);
-    }
-
-    let room = [screen.columns, TABLE_WIDTH]
-        .into_iter()
-        .map(|limit| limit.saturating_sub(position))
-        .find(|&room| room >= REASON_HEADER.len());
-    cells.concat() + &shorten(&row.reason, room.unwrap_or(REASON_WIDTH))
 }
 
 #[cfg(test)]
@@ -219,27 +156,28 @@ mod tests {
         insta::assert_snapshot!(table(None, &objects, 80), @"
         NAME           TARGET     BLOCK  EXPIRES  STATUS       REASON
         logout-eve     user eve   yes    in 30d   Checked      left
-        user-dczauuva  user bob   yes    in 30d   Checked      laptop stolen at the air…
+        user-dczauuva  user bob   yes    in 30d   Checked
+          REASON: laptop stolen at the airport, ticket 4711
         group-a        group dev  no     -        unconfirmed  -
         2 logouts are not shown. For the whole table, add -o wide.
         ");
     }
 
     #[test]
-    fn only_the_row_with_a_long_target_overflows() {
+    fn long_target_is_whole_and_fits() {
         let id = format!("X509SHA256={:064}", 0);
         let objects = [
-            object("user-a", &json!({"user": "山田"}), true, &"盗難".repeat(60)),
+            object("user-a", &json!({"user": "bob"}), true, &"lost ".repeat(60)),
             object("credentialid-a", &json!({"credentialId": id}), false, "-"),
         ];
 
-        for columns in [0, 100] {
-            let table = table(Some("prod-eu-west-1"), &objects, columns);
-            assert!(table.contains(&id), "{table}");
-            for line in table.lines() {
-                assert_eq!(line.width() > 100, line.contains(&id), "{table}");
-            }
-        }
+        let table = table(Some("prod-eu-west-1"), &objects, 80);
+
+        assert!(table.contains(&id), "{table}");
+        assert!(
+            table.lines().all(|line| line.trim_end().len() <= 80),
+            "{table}"
+        );
     }
 
     #[test]

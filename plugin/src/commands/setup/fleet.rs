@@ -23,7 +23,7 @@ use gatepass_client::config::settings::{IssuerUrl, Settings, read_pem};
 use gatepass_client::config::trusted_issuers::{TrustedIssuer, TrustedIssuersFile};
 use gatepass_client::error::Error;
 use gatepass_client::store::Store;
-use gatepass_terminal::progress::wait_for;
+use gatepass_terminal::Screen;
 use history::History;
 use ownership::Ownership;
 use plan::{ContactedIssuer, Plan, Planner};
@@ -74,13 +74,13 @@ impl FleetSetup<'_> {
         let store = self.settings.store(&self.system.paths)?;
         let responses = for_each_cluster(&selected, async |entry| {
             let ctx = self.auth_context(&entry.url, &store);
-            let contact = contact_issuer(
+            contact_issuer(
                 &ctx,
                 entry,
                 command.idp.clone(),
                 find_pins(&trusted, &entry.url),
-            );
-            wait_for(entry.url.as_str(), contact).await
+            )
+            .await
         })
         .await;
 
@@ -129,11 +129,11 @@ impl FleetSetup<'_> {
 
         if command.dry_run {
             print(args.output(), &report, out, |out| {
-                writeln!(out, "{}", report.summary())
+                writeln!(out, "{}", report.summary(Screen::stdout()))
             })?;
             return Ok(report.check_failures()?);
         }
-        self.system.ui.say(&report.summary());
+        self.system.ui.say(&report.summary(Screen::stderr()));
         proxy::show_proxy_ca(self.settings, self.system.ui);
 
         let mut revised_plan = None;

@@ -13,7 +13,6 @@ use gatepass_client::issuer::proxy::{Interception, Target};
 use gatepass_client::issuer::{IssuerClient, IssuerError};
 use gatepass_client::os::terminal::Ui;
 use gatepass_client::text::escape;
-use gatepass_terminal::progress::wait_for;
 use serde_json::Value;
 
 use super::ca::{reject_identity_provider, require_issuer};
@@ -99,7 +98,8 @@ async fn system_cas_suffice(ctx: &AuthContext<'_>) -> bool {
     let Ok(client) = IssuerClient::new(ctx.issuer, Trust::only(None), None, ctx.clock) else {
         return false;
     };
-    !wait_for(ctx.issuer.as_str(), client.discovery())
+    !client
+        .discovery()
         .await
         .is_err_and(|error| error.is_unknown_ca())
 }
@@ -118,7 +118,7 @@ pub(super) async fn warn_if_incompatible(
         token_bytes: None,
         route: None,
     };
-    for warning in wait_for(&issuer.url, target.warnings(ctx.settings)).await {
+    for warning in target.warnings(ctx.settings).await {
         ctx.say(&warning);
     }
 }

@@ -7,27 +7,26 @@ use gatepass_client::config::settings::Environment;
 use gatepass_client::os::paths::Paths;
 use gatepass_client::text::escape::{self, Escaped};
 use gatepass_client::text::hints::SETUP_HINT;
+use gatepass_terminal::Screen;
 use time::{Duration, OffsetDateTime};
 
 use super::{SessionRow, SessionState, StatusRow};
 use crate::break_glass::health::check_offline;
 use crate::break_glass::session::EmergencySession;
 use crate::command_line::repeat_kubeconfig;
+use crate::kubernetes::context::Contexts;
 use crate::output::in_words;
 
 /// Starts with what kubectl uses now: emergency sessions, and then the current context.
 pub(super) fn print_rows(
     rows: &[StatusRow],
     emergencies: &[EmergencySession],
-    current_context: Option<&String>,
+    contexts: &Contexts,
     env: &Environment,
     out: &mut impl Write,
 ) -> io::Result<()> {
     if rows.is_empty() && emergencies.is_empty() {
-        let text = format!(
-            "You are not logged in. If your cluster is already set up, run: kubectl get pods\n\
-             Otherwise, {SETUP_HINT}"
-        );
+        let text = describe_first_login(contexts);
         return writeln!(out, "{}", repeat_kubeconfig(text, env));
     }
 
@@ -35,6 +34,7 @@ pub(super) fn print_rows(
         writeln!(out, "{}\n", escape::message(&session.announcement()))?;
     }
 
+    let current_context = contexts.current.as_ref();
     let is_current = |row: &&StatusRow| {
         row.contexts
             .iter()
@@ -52,6 +52,28 @@ pub(super) fn print_rows(
         writeln!(out)?;
     }
     Ok(())
+}
+
+/// At a terminal, names the cluster of the selected context, or else of the first that uses Gatepass.
+fn describe_first_login(contexts: &Contexts) -> String {
+    let selected = contexts
+        .targets()
+        .find(|(name, _)| contexts.is_selected(name));
+    if Screen::stdout().is_some()
+        && let Some((name, target)) = selected.or_else(|| contexts.targets().next())
+        && let Some(issuer) = target.issuer()
+    {
+        return format!(
+            "You are not logged in to {}\nTo log in, run: kubectl --context {} auth whoami",
+            Escaped(issuer),
+            escape::argument(name, "NAME")
+        );
+    }
+
+    format!(
+        "You are not logged in. If your cluster is already set up, run: kubectl get pods\n\
+         Otherwise, {SETUP_HINT}"
+    )
 }
 
 /// Who the user is, where, and for how long.

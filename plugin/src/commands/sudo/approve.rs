@@ -34,8 +34,10 @@ pub async fn approve(id: &str, gateway: &Gateway<'_>) -> Result<(), Error> {
 
     // Print the user, role, cluster and duration last, because the requester could write a reason
     // that imitates them.
-    let question =
-        format!("{user} requests the role {role} in cluster {cluster} for {duration}. Approve?");
+    let question = format!(
+        "{user} requests the role {role} in cluster {cluster} for {duration}. Answering no denies \
+         the request. Approve?"
+    );
     if !prompt_approval(&question)? {
         call::<SudoRequest>(gateway, &Action::Deny(id)).await?;
         ctx.say(&format!("you denied the request from {user}"));

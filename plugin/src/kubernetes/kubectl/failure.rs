@@ -109,6 +109,13 @@ impl Failure {
         matches!(self, Self::Unauthorized { .. })
     }
 
+    pub(crate) fn may_be_outage(self) -> bool {
+        matches!(
+            self,
+            Self::PluginFailed | Self::Unreachable | Self::Timeout | Self::Unavailable
+        )
+    }
+
     /// The next step, unless it depends on the command or kubectl's message already has one.
     pub(crate) fn hint(self) -> Option<&'static str> {
         Some(match self {

@@ -52,6 +52,25 @@ async fn revocation_refusal_includes_login_after() {
 }
 
 #[tokio::test]
+async fn revoked_user_is_listed_by_the_mapped_username() {
+    let issuer = TestIssuer::new();
+    revoke(&issuer, &spec(Target::User("idp:alice".into())));
+    let (path, exchange) = ("/v1/certificates", ExchangeRequest::new());
+    let body = exchange.body();
+    let mut request = Request::post(path)
+        .header("Content-Type", "application/json")
+        .extension(crate::server::RemoteAddr("192.0.2.1:1".parse().unwrap()));
+    for proof in exchange.proofs_for(path, issuer.cluster_id(), &body) {
+        request = request.header("DPoP", proof);
+    }
+
+    issuer.send(request.body(Body::from(body)).unwrap()).await;
+
+    let activity = issuer.app.activity.snapshot(Default::default(), |_| true);
+    assert_eq!(activity.refused[0].user, "idp:alice");
+}
+
+#[tokio::test]
 async fn session_revocation_allows_other_logins() {
     let (issuer, request) = (TestIssuer::new(), ExchangeRequest::new());
     let session = issuer.exchange(&request).await.assert_issued()["session"].clone();

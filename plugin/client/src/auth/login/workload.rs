@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use data_encoding::BASE64URL_NOPAD;
 use gatepass_api::{ClusterInfo, Flow, IdentityProvider, Token};
-use gatepass_terminal::progress;
 use serde::Deserialize;
 use serde_json::Value;
 use time::OffsetDateTime;
@@ -150,7 +149,6 @@ impl TokenSource {
                 // concurrent requests to other clusters time out.
                 let command = command.clone();
                 let audience = audience.to_owned();
-                let _pause = progress::pause();
                 let token =
                     tokio::task::spawn_blocking(move || run_command(&command, &audience)).await;
                 Ok(token.expect("running a command does not panic")?)
@@ -200,7 +198,7 @@ async fn request_github_token(
             .get(url.clone())
             .bearer_auth(request_token.expose())
             .timeout(REQUEST_TIMEOUT);
-        let response = request.send().await?;
+        let response = http::execute(request).await?;
         let status = response.status();
         Ok::<_, HttpError>((status, http::read(response).await?))
     };
@@ -248,7 +246,6 @@ fn run_command(command: &[String], audience: &str) -> Result<Token, WorkloadErro
     let [program, arguments @ ..] = command else {
         return Err(source_error("is empty".into()));
     };
-    progress::release_signals();
     let output = Command::new(program)
         .args(
             arguments

@@ -5,9 +5,9 @@ use std::io::{self, IsTerminal as _, Write as _};
 use std::mem;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use gatepass_terminal::message::{self, Kind};
+use gatepass_terminal::{Screen, Tone};
 
-use super::is_completing;
+use super::{MESSAGE_PREFIX, is_completing};
 use crate::os::platform::{can_read_stdin, is_in_raw_mode, write_to_terminal};
 use crate::text::escape;
 
@@ -21,7 +21,7 @@ static UNSEEN: Mutex<String> = Mutex::new(String::new());
 
 /// Escapes `text` and writes it to stderr.
 pub fn write(text: &str) {
-    let text = message::for_stderr(&escape::message(text), Kind::Notice);
+    let text = paint_warnings(&escape::message(text));
     // A closed stderr must not abort a login or a ceremony.
     let _ = io::stderr().write_all(text.as_bytes());
 
@@ -45,6 +45,19 @@ pub fn reveal() {
 /// Leaves the messages so far out of the next prompt.
 pub(super) fn restart() {
     unseen().clear();
+}
+
+/// Colors the label that starts a warning. Its author cannot, because colors would be escaped.
+fn paint_warnings(text: &str) -> String {
+    const LABEL: &str = "WARNING";
+
+    let screen = Screen::stderr().unwrap_or_default();
+    let label = screen.paint(Tone::Warning, LABEL);
+    let paint = |line: &str| match line.split_once(LABEL) {
+        Some((prefix @ ("" | MESSAGE_PREFIX), rest)) => format!("{prefix}{label}{rest}"),
+        _ => line.to_owned(),
+    };
+    text.split_inclusive('\n').map(paint).collect()
 }
 
 fn unseen() -> MutexGuard<'static, String> {

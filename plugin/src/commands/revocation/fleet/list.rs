@@ -52,7 +52,7 @@ pub fn revocations(
             let objects = items_by_cluster(rows, |listed| &listed.revocations)
                 .map(|(cluster, item)| (Some(cluster), item));
             let table = overview::render(objects, system.clock.now(), screen);
-            writeln!(out, "{table}")?;
+            write!(out, "{table}")?;
         }
         print_failures(rows, out)
     })

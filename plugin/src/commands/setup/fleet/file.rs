@@ -9,7 +9,6 @@ use gatepass_client::config::settings::{IssuerUrl, Settings};
 use gatepass_client::http::{self, HttpError, Trust};
 use gatepass_client::keys::sha256_hex;
 use gatepass_client::text::document;
-use gatepass_terminal::progress::wait_for;
 use gatepass_text::Reader;
 use serde::de::{self, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
@@ -97,7 +96,7 @@ impl Source {
     pub(super) async fn read(&self, settings: &Settings) -> Result<Vec<Entry>, FleetError> {
         let text = match self {
             Self::Url { url, .. } => {
-                let bytes = wait_for(self.as_str(), download(url, settings.trust(None))).await;
+                let bytes = download(url, settings.trust(None)).await;
                 bytes
                     .map_err(io::Error::other)
                     .and_then(|bytes| READER.decode(&bytes))
@@ -130,7 +129,7 @@ async fn download(url: &Url, trust: Trust<'_>) -> Result<Vec<u8>, String> {
         error => error.to_string(),
     };
     let client = http::client(trust).map_err(describe)?;
-    let response = client.get(url.clone()).send().await;
+    let response = http::execute(client.get(url.clone())).await;
     let response = response.map_err(|error| describe(error.into()))?;
     match response.status() {
         status if status.is_success() => http::read_at_most(response, MAX_FILE_BYTES)

@@ -6,11 +6,12 @@ use std::path::Path;
 
 use gatepass_client::error::{Error, with_hint};
 use gatepass_client::text::escape::{self, Escaped};
+use gatepass_terminal::Screen;
 use serde::Serialize;
 
 use super::error::FleetError;
 use super::pins::{Change, Pins, SYSTEM_CAS};
-use crate::output::table;
+use crate::output::{COLUMN_GAP, cell};
 use crate::selector::Labels;
 
 #[derive(Serialize)]
@@ -159,7 +160,7 @@ impl SetupReport<'_> {
 
     /// Formats the report as text. Changed pins and the totals come last, so that they stay visible
     /// next to the prompt even for a large fleet.
-    pub(super) fn summary(&self) -> String {
+    pub(super) fn summary(&self, screen: Option<Screen>) -> String {
         let mut lines = vec![format!("Fleet {}", Escaped(self.source))];
         // A dry run includes unchanged clusters, because it is also the way to list a fleet.
         let table_rows = self
@@ -167,7 +168,7 @@ impl SetupReport<'_> {
             .iter()
             .filter(|row| self.dry_run || row.action != Action::Keep);
 
-        let table_rows: Vec<_> = table_rows.map(PlanRow::cells).collect();
+        let table_rows: Vec<_> = table_rows.map(|row| row.cells().map(cell)).collect();
         if !table_rows.is_empty() {
             let head = [
                 "CONTEXT",
@@ -178,9 +179,8 @@ impl SetupReport<'_> {
                 "IDENTITY PROVIDER",
                 "LABELS",
             ];
-            let mut text = Vec::new();
-            table(head, table_rows.into_iter(), &mut text).expect("writing to memory cannot fail");
-            lines.push(String::from_utf8_lossy(&text).into());
+            let screen = screen.unwrap_or_default();
+            lines.push(screen.table(&head, &table_rows, COLUMN_GAP));
         }
 
         let rows_to_trust = self
