@@ -99,7 +99,7 @@ extraIdentityProviders: []
 
 # Emergency access while the identity provider is down: see docs/break-glass.md. Each entry's `kit` is the text of a kit file.
 breakGlass: []
-# - kit: CONTENTS                         # the public file that `kubectl gatepass break-glass init` wrote
+# - kit: CONTENTS                         # the kit file that `kubectl gatepass break-glass init` wrote
 #   issuer: https://gatepass.example.com  # set it to `url` if the kit has no issuer URL and was created for another server
 #   fleet: true                           # opts in to a kit from `break-glass init --fleet`
 # The ClusterRole to grant to break-glass certificates. The chart creates the binding only if `breakGlass` is not empty.

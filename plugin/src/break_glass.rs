@@ -4,7 +4,7 @@
 //! A certificate signed by a quorum is stored as an emergency [`session`]. `get-credential` returns
 //! the certificate ([`emergency`]) until the session expires or is closed.
 //!
-//! [`kits`] stores the public kits, [`shares`] decrypts share files, [`terminal`] prompts the
+//! [`kits`] stores the kits, [`shares`] decrypts share files, [`terminal`] prompts the
 //! holders, and [`log_file`] records each ceremony. [`health`] reports problems before an
 //! emergency: [`route`] and [`probe`] check that a server accepts the kit's CA, and
 //! [`kubeconfig_entry`] writes a kubeconfig for the session. [`clocks`] chooses the time for a

@@ -47,8 +47,8 @@ fn drill_through_gateway() -> Result<(), Box<dyn Error>> {
 
     print_step(
         3,
-        "Alice creates a break-glass CA and its public file, the kit. Alice, Bob and Carol each \
-         hold a key share, and any two can sign",
+        "Alice creates a kit. She, Bob and Carol each get a P-384 key in an encrypted share file, \
+         and any two can give access",
     )?;
     let machine = Machine::new(&dir.join("alice"), "alice", &idp);
     machine.configure(|config| config["log"] = "warn".into());
@@ -62,10 +62,10 @@ fn drill_through_gateway() -> Result<(), Box<dyn Error>> {
     let alice = Participant::on_machine(machine, "alice", KeyKind::X25519);
     let other_holders = ["bob", "carol"].map(|name| Participant::new(&dir, name, KeyKind::X25519));
     print_line(
-        "   $ kubectl gatepass break-glass init --threshold 2 --holder alice=age1… --holder \
-         bob=age1… --holder carol=age1…",
+        "   $ kubectl gatepass break-glass init --threshold 2 --algorithm ecdsa-p384 --holder \
+         alice=age1… --holder bob=age1… --holder carol=age1…",
     )?;
-    let quorum = Quorum::create_by_holder(alice, other_holders.into(), &[]);
+    let quorum = Quorum::create_by_holder(alice, other_holders.into(), &["--algorithm=ecdsa-p384"]);
     let alice = quorum.participant("alice");
 
     print_step(
@@ -150,8 +150,8 @@ fn drill_direct_access() -> Result<(), Box<dyn Error>> {
 
     print_step(
         1,
-        "An administrator creates a kit, adds its CA to the API server's --client-ca-file, and \
-         binds the break-glass group",
+        "An administrator creates an Ed25519 kit, adds its CA to the API server's \
+         --client-ca-file, and binds the break-glass group",
     )?;
     let holders = vec![
         Participant::on_machine(machine, "alice", KeyKind::X25519),

@@ -8,6 +8,7 @@ mod gateway;
 mod key_exposure;
 mod maintenance;
 mod offline;
+mod one_round;
 mod outage;
 mod prompts;
 mod runbook;

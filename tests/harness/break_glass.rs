@@ -1,4 +1,4 @@
-//! Test support for break-glass: a kit (the CA's public file), the participants who hold shares of
+//! Test support for break-glass: a kit, the participants who hold shares of
 //! the CA key, and their age plugins.
 
 pub mod age_plugin;

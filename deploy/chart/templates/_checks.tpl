@@ -130,7 +130,7 @@
 {{- fail (printf "breakGlass[%d].kit must be the contents of the .kit file that `kubectl gatepass break-glass init` wrote: paste them into your values file, as a block after `kit: |`" $position) }}
 {{- end }}
 {{- if contains "BEGIN AGE ENCRYPTED FILE" $entry.kit }}
-{{- fail (printf "breakGlass[%d].kit is a share file, which contains part of the break-glass private key and must not be stored in the cluster: pass the public .kit file instead" $position) }}
+{{- fail (printf "breakGlass[%d].kit is a share file, which contains part of the break-glass private key and must not be stored in the cluster: pass the .kit file instead" $position) }}
 {{- end }}
 {{- /* The kit is base64-encoded JSON, whose payload is a string of JSON. The payload is empty here if either cannot be decoded. */}}
 {{- $encoded := splitList "BEGIN GATEPASS KIT" $entry.kit | last | regexFind "eyJ[^-]*" | nospace | replace ">" "" }}

@@ -68,8 +68,8 @@ pub struct Configuration {
     /// role revokes its active grants immediately.
     #[serde(default)]
     pub sudo: Vec<SudoRole>,
-    /// The break-glass kits whose emergency certificates the gateway accepts. A kit is the public
-    /// file that identifies a break-glass CA. List both the old and the new kit during a rotation.
+    /// The break-glass kits whose emergency certificates the gateway accepts. A kit is the file
+    /// that identifies the holders. List both the old and the new kit during a rotation.
     /// Requires `gateway`.
     #[serde(default)]
     pub break_glass: Vec<BreakGlassKit>,

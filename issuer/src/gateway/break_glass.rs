@@ -22,10 +22,8 @@ pub(super) fn report_use(
     now: Timestamp,
 ) {
     let mut findings = vec![Finding::BreakGlassUsed];
-    if app
-        .revocations
-        .is_credential_revoked(&credential.credential_id, now)
-    {
+    let is_revoked = |id: &String| app.revocations.is_credential_revoked(id, now);
+    if credential.ids().any(is_revoked) {
         findings.push(Finding::KnownBadCredential);
     }
 

@@ -1,33 +1,49 @@
 //! The approver's side of a ceremony: signs one request with one share.
-//!
-//! If the quorum needs only one more holder, that holder signs immediately. Otherwise there are two
-//! rounds: each holder sends a commitment to its nonces, and signs once all holders have committed.
-//! Reusing a nonce would leak the share, so nonces exist only in [`PendingApproval`], which cannot
-//! be cloned or serialized and is consumed by signing.
 
-use frost_ed25519::round1::{self, SigningCommitments, SigningNonces};
-use frost_ed25519::round2::{self, SignatureShare};
-use frost_ed25519::{Error as FrostError, SigningPackage};
+use aws_lc_rs::error::Unspecified;
+use frost_ed25519::Error as FrostError;
+use frost_ed25519::round1::SigningCommitments;
+use frost_ed25519::round2::SignatureShare;
+use gatepass_break_glass::approval::Signature;
 use gatepass_break_glass::armor::Armored;
+use gatepass_break_glass::event::Event;
 use gatepass_break_glass::kit::Hash;
 use gatepass_break_glass::name::Name;
 use gatepass_break_glass::request::{Request, RequestError, Signers};
-use rand_core::{CryptoRng, RngCore};
+use rand_core::CryptoRngCore;
 use serde::{Deserialize, Serialize};
 
+use crate::scheme;
+pub use crate::scheme::frost::approver::PendingApproval;
 use crate::share::Share;
 
+/// A P-384 kit's holder sends `signature`. An Ed25519 kit's sends `commitments` and `share`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct HolderResponse {
     pub request: Hash,
-    /// The sender's claimed name. It is authenticated only when `share` is present and verifies.
+    /// The sender's claimed name. Only a valid `signature` or `share` authenticates it.
     pub holder: Name,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub signature: Option<Signature>,
     /// Commitments to two nonces (RFC 9591, section 5.1).
-    pub commitments: SigningCommitments,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub commitments: Option<SigningCommitments>,
     /// The signature share (RFC 9591, section 5.2). Absent until all signers have committed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub share: Option<SignatureShare>,
+}
+
+impl HolderResponse {
+    pub(crate) fn new(request: &Request, share: &Share) -> Self {
+        Self {
+            request: request.hash(),
+            holder: share.holder().clone(),
+            signature: None,
+            commitments: None,
+            share: None,
+        }
+    }
 }
 
 impl Armored for HolderResponse {
@@ -67,106 +83,28 @@ pub enum ApprovalError {
     InvalidSigners,
     #[error("failed to sign ({0}); run `approve` again and paste the original request")]
     Frost(#[from] FrostError),
+    #[error("failed to sign; run `approve` again and paste the original request")]
+    Ecdsa(#[from] Unspecified),
 }
 
 #[must_use]
-pub enum Approval {
-    /// The holder completed the quorum and has signed.
-    Signed(HolderResponse),
-    /// The holder has committed and waits for round two.
-    Committed(Box<PendingApproval>, HolderResponse),
+pub enum Progress {
+    Signed(Box<SignedResponse>),
+    /// The holder must send this response, and wait for round two.
+    Committed(Box<PendingApproval>, Box<HolderResponse>),
 }
 
-/// A holder's state between the two rounds.
-pub struct PendingApproval {
-    share: Share,
-    request: Request,
-    nonces: SigningNonces,
-    commitments: SigningCommitments,
+/// A holder's last response, and the event for the holder's log.
+pub struct SignedResponse {
+    pub response: HolderResponse,
+    pub event: Event,
 }
 
-/// Commits to a request, and also signs it if this holder completes the quorum.
+/// Validates a request, and signs it unless that takes a second round.
 pub fn approve_request(
     share: Share,
     request: Request,
-    rng: &mut (impl RngCore + CryptoRng),
-) -> Result<Approval, ApprovalError> {
-    // Building the message to sign validates the request, so an invalid request is rejected before
-    // any commitment is made.
-    request.message(share.kit())?;
-
-    let (nonces, commitments) = round1::commit(share.key().signing_share(), rng);
-    let mut signers = request.terms().signers.clone();
-    if signers
-        .insert(*share.key().identifier(), commitments)
-        .is_some()
-    {
-        return Err(ApprovalError::AlreadyApproved(share.holder().clone()));
-    }
-
-    let round_two = RoundTwo {
-        request: request.hash(),
-        signers,
-    };
-    let completes_quorum = round_two.signers.len() == share.kit().threshold();
-    let pending = PendingApproval {
-        share,
-        request,
-        nonces,
-        commitments,
-    };
-
-    if completes_quorum {
-        pending
-            .sign(&round_two)
-            .map(Approval::Signed)
-            .map_err(|(_, error)| error)
-    } else {
-        let response = pending.response(None);
-        Ok(Approval::Committed(Box::new(pending), response))
-    }
-}
-
-impl PendingApproval {
-    /// Signs in round two. An invalid message does not consume the nonces, so the caller can retry
-    /// with the correct one.
-    #[expect(
-        clippy::result_large_err,
-        reason = "the error holds the state for a retry"
-    )]
-    pub fn sign(self, round_two: &RoundTwo) -> Result<HolderResponse, (Self, ApprovalError)> {
-        match self.signing_package(round_two) {
-            Err(error) => Err((self, error)),
-            Ok(package) => match round2::sign(&package, &self.nonces, self.share.key()) {
-                Ok(signature_share) => Ok(self.response(Some(signature_share))),
-                Err(error) => Err((self, error.into())),
-            },
-        }
-    }
-
-    fn signing_package(&self, round_two: &RoundTwo) -> Result<SigningPackage, ApprovalError> {
-        let RoundTwo { request, signers } = round_two;
-        if *request != self.request.hash() {
-            return Err(ApprovalError::RequestMismatch);
-        }
-        let kit = self.share.kit();
-        let has_own_commitment =
-            signers.get(self.share.key().identifier()) == Some(&self.commitments);
-        if !has_own_commitment || signers.len() != kit.threshold() {
-            return Err(ApprovalError::InvalidSigners);
-        }
-        Ok(SigningPackage::new(
-            signers.clone(),
-            &self.request.message(kit)?,
-        ))
-    }
-
-    fn response(&self, signature_share: Option<SignatureShare>) -> HolderResponse {
-        HolderResponse {
-            request: self.request.hash(),
-            holder: self.share.holder().clone(),
-            commitments: self.commitments,
-            share: signature_share,
-        }
-    }
+    rng: &mut dyn CryptoRngCore,
+) -> Result<Progress, ApprovalError> {
+    scheme::of(share.kit().algorithm()).approve(share, request, rng)
 }

@@ -1,19 +1,14 @@
-//! Generates a kit with FROST's distributed key generation, with one participant per holder. The
-//! complete private key is never computed, but all participants run in this process, so its memory
-//! holds every share.
+//! Generates a kit and its shares.
 
-use std::collections::BTreeMap;
-
-use frost_ed25519::keys::{KeyPackage, PublicKeyPackage, dkg};
-use frost_ed25519::{
-    Error as FrostError, Identifier, Signature, SigningPackage, aggregate, round1, round2,
-};
+use aws_lc_rs::error::Unspecified;
+use frost_ed25519::Error as FrostError;
 use gatepass_break_glass::kit::{
-    Holder, Kit, KitError, Payload, Server, check_cluster, check_quorum, identifier,
+    Holder, Keys, Kit, KitAlgorithm, KitError, Payload, Server, check_cluster, check_quorum,
 };
-use rand_core::{CryptoRng, RngCore};
+use rand_core::CryptoRngCore;
 use time::OffsetDateTime;
 
+use crate::scheme;
 use crate::share::Share;
 
 #[derive(Clone, Debug)]
@@ -34,6 +29,8 @@ pub enum KeygenError {
     Kit(#[from] KitError),
     #[error("failed to generate the key shares ({0}); run `init` again")]
     Frost(#[from] FrostError),
+    #[error("failed to generate the holders' keys; run `init` again")]
+    Ecdsa(#[from] Unspecified),
 }
 
 impl KitSpec {
@@ -42,106 +39,23 @@ impl KitSpec {
         check_cluster(&self.cluster, self.server.as_ref())?;
         check_quorum(self.threshold.into(), &self.holders)
     }
+
+    pub(crate) fn into_payload(self, keys: Keys) -> Payload {
+        Payload::new(self.cluster, self.server, self.created, self.holders, keys)
+    }
 }
 
 /// Generates a kit and every holder's share, entirely in this process's memory.
 pub fn generate(
     spec: KitSpec,
-    rng: &mut (impl RngCore + CryptoRng),
+    algorithm: KitAlgorithm,
+    rng: &mut dyn CryptoRngCore,
 ) -> Result<(Kit, Vec<Share>), KeygenError> {
     spec.check()?;
-    let (keys, public_keys) = run_dkg(spec.holders.len(), spec.threshold, rng)?;
-    let payload = Payload::new(
-        spec.cluster,
-        spec.server,
-        spec.created,
-        spec.holders,
-        public_keys,
-    );
-    // All holders sign, which proves that every share works.
-    let kit = Kit::sign(&payload, |message| {
-        sign_with_keys(&keys, &payload.keys, message, rng)
-    })?;
-    let shares = payload.holders.iter().zip(keys);
-    let shares = shares.map(|(holder, key)| Share::new(kit.clone(), holder.name.clone(), key));
+    let (kit, secrets) = scheme::of(algorithm).generate(spec, rng)?;
+
+    let holders = kit.payload().holders.iter().zip(secrets);
+    let shares =
+        holders.map(|(holder, secret)| Share::new(kit.clone(), holder.name.clone(), secret));
     Ok((kit.clone(), shares.collect()))
-}
-
-/// Runs the distributed key generation from the FROST paper, with all participants in one process.
-/// RFC 9591 does not specify this step.
-fn run_dkg(
-    holder_count: usize,
-    threshold: u16,
-    rng: &mut (impl RngCore + CryptoRng),
-) -> Result<(Vec<KeyPackage>, PublicKeyPackage), FrostError> {
-    let max_signers = u16::try_from(holder_count).map_err(|_| FrostError::InvalidMaxSigners)?;
-
-    let mut round1_secrets = BTreeMap::new();
-    let mut round1_packages = BTreeMap::new();
-    for index in 0..holder_count {
-        let own_id = identifier(index)?;
-        let (secret, package) = dkg::part1(own_id, max_signers, threshold, &mut *rng)?;
-        round1_secrets.insert(own_id, secret);
-        round1_packages.insert(own_id, package);
-    }
-
-    let (mut round2_secrets, mut received) =
-        (BTreeMap::new(), BTreeMap::<_, BTreeMap<_, _>>::new());
-    for (own_id, secret) in round1_secrets {
-        let (secret, round2_packages) =
-            dkg::part2(secret, &packages_from_others(own_id, &round1_packages))?;
-        round2_secrets.insert(own_id, secret);
-        for (recipient, package) in round2_packages {
-            received
-                .entry(recipient)
-                .or_default()
-                .insert(own_id, package);
-        }
-    }
-
-    let mut keys = Vec::new();
-    let mut public_package = None;
-    for (own_id, secret) in round2_secrets {
-        let round2_packages = received.remove(&own_id).unwrap_or_default();
-        let others = packages_from_others(own_id, &round1_packages);
-        let (key, public_keys) = dkg::part3(&secret, &others, &round2_packages)?;
-        keys.push(key);
-        public_package = Some(public_keys);
-    }
-
-    Ok((
-        keys,
-        public_package.ok_or(FrostError::IncorrectNumberOfPackages)?,
-    ))
-}
-
-fn packages_from_others<T: Clone>(
-    own_id: Identifier,
-    packages: &BTreeMap<Identifier, T>,
-) -> BTreeMap<Identifier, T> {
-    let others = packages.iter().filter(|(sender, _)| **sender != own_id);
-    others
-        .map(|(sender, package)| (*sender, package.clone()))
-        .collect()
-}
-
-pub(crate) fn sign_with_keys(
-    keys: &[KeyPackage],
-    public_keys: &PublicKeyPackage,
-    message: &[u8],
-    rng: &mut (impl RngCore + CryptoRng),
-) -> Result<Signature, FrostError> {
-    let mut nonces = Vec::new();
-    let mut commitments = BTreeMap::new();
-    for key in keys {
-        let (nonce, commitment) = round1::commit(key.signing_share(), rng);
-        nonces.push((key, nonce));
-        commitments.insert(*key.identifier(), commitment);
-    }
-    let package = SigningPackage::new(commitments, message);
-    let mut shares = BTreeMap::new();
-    for (key, nonce) in nonces {
-        shares.insert(*key.identifier(), round2::sign(&package, &nonce, key)?);
-    }
-    aggregate(&package, &shares, public_keys)
 }

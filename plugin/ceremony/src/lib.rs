@@ -1,15 +1,15 @@
 //! The break-glass ceremony: a quorum of share holders signs a client certificate that is valid for
 //! at most an hour.
 //!
-//! The CA's complete private key is never computed. [`keygen`] creates one [`share`] of the key for
-//! each holder (FROST threshold signatures, RFC 9591), protected by [`encryption`].
+//! [`keygen`] creates a [`share`] for each holder, protected by [`encryption`]. It is either a part
+//! of one Ed25519 key, or a P-384 key of the holder's own. Only the module `scheme` knows which.
 //!
 //! **Start at [`requester::Ceremony`]**, which creates the request of a user who needs access.
 //! Holders at the same machine sign in the requester's process, and remote holders sign on their
 //! own machines ([`approver`]). The [`log`] proves who signed.
 //!
 //! This crate may depend on [`gatepass_break_glass`], which defines and verifies kits, requests and
-//! certificates, and on libraries for cryptography and encodings. Callers pass in the time, a
+//! certificates, and on libraries for cryptography and encodings. Callers pass in the time, FROST's
 //! source of randomness and a way to prompt. The issuer must not depend on it.
 
 pub mod approver;
@@ -17,6 +17,7 @@ pub mod encryption;
 pub mod keygen;
 pub mod log;
 pub mod requester;
+mod scheme;
 pub mod share;
 
 #[cfg(test)]

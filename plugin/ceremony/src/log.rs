@@ -1,15 +1,15 @@
 //! The local ceremony log, with one JSON line per event, and its verification.
 //!
-//! Entries include signature shares, which prove who signed because each requires that holder's key
-//! share. The proof has one limit: an attacker with a quorum of key shares can derive all other key
-//! shares, and can then forge any holder's approval.
+//! Entries include each holder's signature, which proves who signed. With an Ed25519 kit, the proof
+//! has one limit: an attacker with a quorum of key shares can derive all other key shares, and can
+//! then forge any holder's approval.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use gatepass_break_glass::approval::Approval;
 use gatepass_break_glass::certificate::USER_PREFIX;
 use gatepass_break_glass::event::Event;
-use gatepass_break_glass::grant::verify_share;
 use gatepass_break_glass::kit::Kit;
 use gatepass_break_glass::name::{Escaped, Name};
 use gatepass_break_glass::request::{Request, RequestKind, format_time};
@@ -44,27 +44,14 @@ impl Entry {
     }
 
     fn verify(&self, kits: &[Kit]) -> Verdict {
-        let (Event::Signed { request, .. } | Event::Granted { request, .. }) = &self.event else {
+        let Some(request) = self.event.signed_request() else {
             return Verdict::None;
         };
         let Some(kit) = kits.iter().find(|kit| kit.hash() == request.terms().kit) else {
             return Verdict::NoKit;
         };
 
-        let holders = match &self.event {
-            Event::Signed {
-                holder,
-                signers,
-                share,
-                ..
-            } => {
-                let inputs = kit.identifier(holder).zip(request.message(kit).ok());
-                inputs
-                    .filter(|(id, message)| verify_share(kit, signers, *id, share, message).is_ok())
-                    .map(|_| vec![holder.clone()])
-            }
-            granted => granted.verify_grant(kit).map(|grant| grant.holders),
-        };
+        let holders = self.event.verify_signers(kit);
         holders.map_or(Verdict::Invalid, Verdict::SignedBy)
     }
 }
@@ -79,7 +66,7 @@ fn parse_entries(log: &str) -> impl Iterator<Item = Result<Entry, usize>> {
 pub fn last_drills(log: &str, kit: &Kit) -> BTreeMap<Name, OffsetDateTime> {
     let mut drill_times = BTreeMap::new();
     for entry in parse_entries(log).flatten() {
-        let (Event::Signed { request, .. } | Event::Granted { request, .. }) = &entry.event else {
+        let Some(request) = entry.event.signed_request() else {
             continue;
         };
         // Use the request's time, because the entry's own time is not signed.
@@ -104,6 +91,7 @@ pub fn own_names(log: &str, kit: &Kit) -> BTreeSet<Name> {
             Event::Signed {
                 holder, request, ..
             } => (holder, request),
+            Event::Approved { request, approval } => (&approval.holder, request),
             _ => return None,
         };
         (request.terms().kit == kit.hash()).then(|| name.clone())
@@ -201,8 +189,17 @@ fn describe_event(event: &Event, kits: &[Kit]) -> String {
         Event::Declined(request) => format!("a holder declined {}", describe_request(request)),
         Event::Signed {
             request, holder, ..
+        }
+        | Event::Approved {
+            request,
+            approval: Approval { holder, .. },
         } => format!("{holder} signed {}", describe_request(request)),
         Event::Granted {
+            request,
+            credential: Some(credential),
+            ..
+        }
+        | Event::Completed {
             request,
             credential: Some(credential),
             ..
@@ -211,7 +208,9 @@ fn describe_event(event: &Event, kits: &[Kit]) -> String {
             describe_request(request),
             Escaped::new(credential)
         ),
-        Event::Granted { request, .. } => format!("completed {}", describe_request(request)),
+        Event::Granted { request, .. } | Event::Completed { request, .. } => {
+            format!("completed {}", describe_request(request))
+        }
         Event::Closed { credential } => format!(
             "the emergency session with certificate {} was closed",
             Escaped::new(credential)

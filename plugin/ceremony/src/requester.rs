@@ -1,32 +1,25 @@
-//! The requester's side of a ceremony: collects responses, signs last and aggregates the signature.
+//! The requester's side of a ceremony: collects responses, signs last and builds the certificate.
 
-use frost_ed25519::keys::KeyPackage;
-use frost_ed25519::round1::{self, SigningNonces};
-use frost_ed25519::{Error as FrostError, Identifier, SigningPackage, round2};
-use gatepass_break_glass::grant::{
-    Grant, GrantError, SignatureShares, aggregate_grant, verify_share,
-};
+use aws_lc_rs::error::Unspecified;
+use frost_ed25519::Error as FrostError;
+use gatepass_break_glass::grant::{Grant, GrantError};
 use gatepass_break_glass::issuers::Issuers;
 use gatepass_break_glass::kit::Kit;
 use gatepass_break_glass::name::Name;
 use gatepass_break_glass::request::{Request, RequestError, RequestKind, Signers, Terms};
 use gatepass_break_glass::words::Words;
-use rand_core::{CryptoRng, RngCore};
+use rand_core::CryptoRngCore;
 use time::OffsetDateTime;
 
 use crate::approver::{HolderResponse, RoundTwo};
+use crate::scheme::{self, Collector};
 use crate::share::Share;
 
 pub struct Ceremony<'k> {
     kit: &'k Kit,
-    request: Request,
-    /// The holders who sign in this process. They sign only in `finish`, after all remote holders
-    /// have signed.
-    local_keys: Vec<(KeyPackage, SigningNonces)>,
-    signers: Signers,
-    /// The signature shares received from remote holders.
-    shares: SignatureShares,
-    is_round_two: bool,
+    /// The holders who sign in this process.
+    local_holders: Vec<Name>,
+    collector: Box<dyn Collector + 'k>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -69,6 +62,13 @@ pub enum CeremonyError {
          redundant"
     )]
     LocalHolder(Name),
+    #[error("the response of {0} was already counted")]
+    Repeated(Name),
+    #[error(
+        "this is the earlier answer of {0}, from the first round; paste the one that {0} sends \
+         after receiving the ROUND TWO message"
+    )]
+    FirstRoundResponse(Name),
     #[error("{0} has already sent a different response")]
     ConflictingResponse(Name),
     #[error("the quorum is already complete, so the approval of {0} is not needed")]
@@ -82,6 +82,8 @@ pub enum CeremonyError {
     Incomplete,
     #[error("failed to combine the signature shares: {0}")]
     Frost(#[from] FrostError),
+    #[error("failed to sign with a share on this machine; start a new request")]
+    Ecdsa(#[from] Unspecified),
     #[error("failed to build the certificate: {0}")]
     Certificate(#[from] der::Error),
 }
@@ -92,6 +94,7 @@ impl From<GrantError> for CeremonyError {
             GrantError::Request(error) => Self::Request(error),
             GrantError::Frost(error) => Self::Frost(error),
             GrantError::Certificate(error) => Self::Certificate(error),
+            GrantError::NoQuorum => Self::Incomplete,
         }
     }
 }
@@ -105,152 +108,71 @@ impl<'k> Ceremony<'k> {
         kind: RequestKind,
         issuers: Issuers,
         shares: &[Share],
-        rng: &mut (impl RngCore + CryptoRng),
+        rng: &mut dyn CryptoRngCore,
     ) -> Result<Self, CeremonyError> {
-        let mut local_keys = Vec::new();
-        let mut signers = Signers::new();
-        for share in shares {
-            let (nonces, commitments) = round1::commit(share.key().signing_share(), rng);
-            signers.insert(*share.key().identifier(), commitments);
-            local_keys.push((share.key().clone(), nonces));
-        }
-
-        let request = Request::new(Terms {
+        let terms = Terms {
             kit: kit.hash(),
             by: requester,
             time: time.truncate_to_second(),
             ask: kind,
             issuers,
-            signers: signers.clone(),
-        });
-        request.message(kit)?;
+            signers: Signers::new(),
+        };
+        let collector = scheme::of(kit.algorithm()).begin(kit, terms, shares, rng);
+        collector.request().message(kit)?;
 
         Ok(Self {
             kit,
-            request,
-            local_keys,
-            signers,
-            shares: SignatureShares::new(),
-            is_round_two: false,
+            local_holders: shares.iter().map(Share::holder).cloned().collect(),
+            collector,
         })
     }
 
     pub fn request(&self) -> &Request {
-        &self.request
+        self.collector.request()
+    }
+
+    pub fn needs_remote_holders(&self) -> bool {
+        self.local_holders.len() < self.kit.threshold()
     }
 
     /// Advances the ceremony and returns the next action.
     pub fn step(&mut self) -> NextStep {
-        let threshold = self.kit.threshold();
-        let wait_for = |count: usize, is_missing: &dyn Fn(&Identifier) -> bool| {
-            let holders = self.kit.holders().filter(|(id, _)| is_missing(id));
-            NextStep::Wait {
-                needed: threshold - count,
-                candidates: holders.map(|(_, name)| name.clone()).collect(),
-            }
-        };
-
-        if self.signers.len() < threshold {
-            return wait_for(self.signers.len(), &|id| !self.signers.contains_key(id));
-        }
-        if self.shares.len() + self.local_keys.len() == threshold {
-            return NextStep::Finish;
-        }
-        if !self.is_round_two {
-            self.is_round_two = true;
-            return NextStep::Send(RoundTwo {
-                request: self.request.hash(),
-                signers: self.signers.clone(),
-            });
-        }
-
-        let is_local = |id: &Identifier| self.request.terms().signers.contains_key(id);
-        wait_for(self.shares.len() + self.local_keys.len(), &|id| {
-            self.signers.contains_key(id) && !is_local(id) && !self.shares.contains_key(id)
-        })
+        self.collector.step()
     }
 
-    /// Adds a response. An attacker can send one in any holder's name, because only the signature
-    /// share is authenticated. A signature share is therefore accepted only if it verifies, and
-    /// this method never replaces an earlier response.
+    /// Adds a response. An attacker can send one in any holder's name, because only its signature
+    /// is authenticated. A signature is therefore accepted only if it verifies, and this method
+    /// never replaces an earlier response.
     pub fn add_response(&mut self, response: &HolderResponse) -> Result<(), CeremonyError> {
-        let holder = || response.holder.clone();
-        if response.request != self.request.hash() {
+        if response.request != self.request().hash() {
             return Err(CeremonyError::RequestMismatch {
                 received: Words::from_hash(&response.request.0),
-                expected: self.request.words(),
+                expected: self.request().words(),
             });
         }
 
-        let id = self
-            .kit
-            .identifier(&response.holder)
-            .ok_or_else(|| CeremonyError::UnknownHolder(holder()))?;
-        let local_signers = &self.request.terms().signers;
-        if local_signers.contains_key(&id) {
-            return Err(CeremonyError::LocalHolder(holder()));
+        let holder = &response.holder;
+        if self.kit.position(holder).is_none() {
+            return Err(CeremonyError::UnknownHolder(holder.clone()));
+        }
+        if self.local_holders.contains(holder) {
+            return Err(CeremonyError::LocalHolder(holder.clone()));
         }
 
-        let threshold = self.kit.threshold();
-        let mut signers = self.signers.clone();
-        match signers.get(&id) {
-            Some(recorded) if *recorded == response.commitments => {}
-            None if signers.len() < threshold => drop(signers.insert(id, response.commitments)),
-            // The signature share was made with a different commitment than the one recorded for
-            // this holder.
-            Some(_) if response.share.is_some() => {
-                return Err(CeremonyError::InvalidShare(holder()));
-            }
-            Some(_) => return Err(CeremonyError::ConflictingResponse(holder())),
-            None => return Err(CeremonyError::NotNeeded(holder())),
-        }
-
-        match response.share {
-            Some(share) if signers.len() == threshold => {
-                let message = self.request.message(self.kit)?;
-                verify_share(self.kit, &signers, id, &share, &message)
-                    .map_err(|_| CeremonyError::InvalidShare(holder()))?;
-                self.shares.insert(id, share);
-            }
-            // A response without a signature share is valid only if several remote holders are
-            // needed. If only one is needed, that holder signs in the first response.
-            None if local_signers.len() + 1 < threshold => {}
-            _ => return Err(CeremonyError::InvalidShare(holder())),
-        }
-
-        self.signers = signers;
-        Ok(())
+        self.collector.add_response(response)
     }
 
     /// Accepts a response that failed with [`CeremonyError::ConflictingResponse`] or
     /// [`CeremonyError::NotNeeded`], after the user has confirmed it. If round two has started, all
     /// other remote holders must then respond again, because nonces are single-use.
     pub fn replace_response(&mut self, response: &HolderResponse) -> Result<(), CeremonyError> {
-        if std::mem::take(&mut self.is_round_two) {
-            self.signers = self.request.terms().signers.clone();
-            self.shares.clear();
-        } else if let Some(id) = self.kit.identifier(&response.holder) {
-            self.signers.remove(&id);
-        }
+        self.collector.make_room_for(response);
         self.add_response(response)
     }
 
-    /// Signs with the local key shares and aggregates the signature.
-    pub fn finish(mut self) -> Result<Grant, CeremonyError> {
-        if self.shares.len() + self.local_keys.len() != self.kit.threshold() {
-            return Err(CeremonyError::Incomplete);
-        }
-        let message = self.request.message(self.kit)?;
-        let package = SigningPackage::new(self.signers.clone(), &message);
-        for (key, nonces) in self.local_keys {
-            self.shares
-                .insert(*key.identifier(), round2::sign(&package, &nonces, &key)?);
-        }
-        Ok(aggregate_grant(
-            self.kit,
-            self.request,
-            self.signers,
-            self.shares,
-        )?)
+    /// Signs with the local shares, and builds the grant.
+    pub fn finish(self) -> Result<Grant, CeremonyError> {
+        self.collector.finish()
     }
 }

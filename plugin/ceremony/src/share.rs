@@ -1,5 +1,5 @@
-//! A holder's key share and its file, which contains the public kit and the key share, encrypted so
-//! that only the holder can read it.
+//! A holder's key share and its file, which contains the kit and the key share, encrypted so that
+//! only the holder can read it.
 
 use std::io::{Read as _, Write as _};
 use std::sync::Arc;
@@ -9,7 +9,6 @@ use age::armor::{ArmoredWriter, Format};
 use age::secrecy::SecretString;
 use age::{DecryptError, Decryptor, EncryptError, Encryptor, scrypt};
 use data_encoding::{BASE64, HEXLOWER};
-use frost_ed25519::keys::{KeyPackage, VerifyingShare};
 use gatepass_break_glass::armor::normalize;
 use gatepass_break_glass::kit::{AGE_HEADER, Hash, Kit, KitError};
 use gatepass_break_glass::name::{Escaped, Name};
@@ -17,6 +16,10 @@ use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 use crate::encryption::{MAX_WORK_FACTOR, Prompter, age_recipients, error_summary};
+use crate::scheme;
+
+/// A holder's signing key, in the encoding of the kit's scheme.
+pub(crate) type Secret = Zeroizing<Vec<u8>>;
 
 /// One holder's share, and the kit that it belongs to. The secret part is zeroized when this is
 /// dropped.
@@ -24,7 +27,7 @@ use crate::encryption::{MAX_WORK_FACTOR, Prompter, age_recipients, error_summary
 pub struct Share {
     kit: Kit,
     holder: Name,
-    key: KeyPackage,
+    secret: Secret,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -68,7 +71,7 @@ pub enum ShareError {
 struct Plaintext {
     kit: Hash,
     holder: Name,
-    /// The FROST crate's serialization, in hexadecimal.
+    /// The secret, in hexadecimal.
     key: Zeroizing<String>,
 }
 
@@ -85,8 +88,8 @@ const MIN_PASSPHRASE_LENGTH: usize = 12;
 const INTRODUCTION: &str = "The break-glass share of";
 const AGE_LABEL: &str = "AGE ENCRYPTED FILE";
 
-/// The size of an encrypted [`Plaintext`] with its authentication tag, less the holder's name.
-const PAYLOAD_SIZE: usize = 379;
+/// The size of an encrypted [`Plaintext`] with its authentication tag, less the name and the key.
+const PAYLOAD_OVERHEAD: usize = 111;
 
 /// A share file that was checked as far as is possible without the holder's key.
 pub struct ShareFile {
@@ -114,11 +117,17 @@ impl ShareFile {
         // After age has read its header, the payload remains. A lost line shows only in its size.
         let mut payload = ciphertext.as_slice();
         Decryptor::new_buffered(&mut payload).map_err(|_| ShareError::Damaged)?;
-        let fits = |name: &Name| payload.len() == PAYLOAD_SIZE + name.as_str().len();
+        let key_len = HEXLOWER.encode_len(scheme::of(kit.algorithm()).secret_len());
+        let fits = |name: &Name| payload.len() == PAYLOAD_OVERHEAD + key_len + name.as_str().len();
         if !kit.holders().any(|(_, name)| fits(name)) {
             return Err(ShareError::Damaged);
         }
         Ok(Self { kit, ciphertext })
+    }
+
+    /// Whether age's header has a recipient of this type, such as `ssh-ed25519`.
+    pub fn has_recipient_type(&self, key_type: &str) -> bool {
+        String::from_utf8_lossy(&self.ciphertext).contains(&format!("\n-> {key_type} "))
     }
 
     /// Whether the text is a share file or a part of one, rather than a kit's own file.
@@ -128,8 +137,12 @@ impl ShareFile {
 }
 
 impl Share {
-    pub(crate) fn new(kit: Kit, holder: Name, key: KeyPackage) -> Self {
-        Self { kit, holder, key }
+    pub(crate) fn new(kit: Kit, holder: Name, secret: Secret) -> Self {
+        Self {
+            kit,
+            holder,
+            secret,
+        }
     }
 
     pub fn kit(&self) -> &Kit {
@@ -140,9 +153,8 @@ impl Share {
         &self.holder
     }
 
-    /// The secret share with its public keys.
-    pub fn key(&self) -> &KeyPackage {
-        &self.key
+    pub fn secret(&self) -> &[u8] {
+        &self.secret
     }
 
     /// Returns the contents of the share file. `prompter` asks for a new passphrase, or for any
@@ -215,33 +227,24 @@ impl Share {
         // Discard the parser's error, which could quote the secret.
         let plaintext: Plaintext =
             serde_json::from_slice(&plaintext).map_err(|_| ShareError::KitMismatch)?;
-        let key = HEXLOWER
+        let secret = HEXLOWER
             .decode(plaintext.key.as_bytes())
-            .map(Zeroizing::new);
-        let key = key.ok().and_then(|key| KeyPackage::deserialize(&key).ok());
-        let share = Self::new(kit, plaintext.holder, key.ok_or(ShareError::KitMismatch)?);
-        if plaintext.kit == share.kit.hash() && share.matches_kit() {
+            .map_err(|_| ShareError::KitMismatch)?;
+
+        let scheme = scheme::of(kit.algorithm());
+        let share = Self::new(kit, plaintext.holder, Secret::new(secret));
+        if plaintext.kit == share.kit.hash() && scheme.matches_kit(&share) {
             Ok(share)
         } else {
             Err(ShareError::KitMismatch)
         }
     }
 
-    /// Whether the secret matches the public key that the kit lists for this holder.
-    fn matches_kit(&self) -> bool {
-        let keys = &self.kit.payload().keys;
-        let verifying_share = VerifyingShare::from(*self.key.signing_share());
-        self.kit.identifier(&self.holder) == Some(*self.key.identifier())
-            && keys.verifying_shares().get(self.key.identifier()) == Some(&verifying_share)
-            && self.key.verifying_key() == keys.verifying_key()
-    }
-
     fn plaintext(&self) -> Zeroizing<Vec<u8>> {
-        let key = self.key.serialize().map(Zeroizing::new);
         let plaintext = Plaintext {
             kit: self.kit.hash(),
             holder: self.holder.clone(),
-            key: Zeroizing::new(HEXLOWER.encode(&key.expect("a valid key package serializes"))),
+            key: Zeroizing::new(HEXLOWER.encode(&self.secret)),
         };
         // Allocate once, because a growing vector leaves copies of the secret in memory.
         let mut json = Zeroizing::new(Vec::with_capacity(MAX_PLAINTEXT_SIZE));

@@ -1,5 +1,6 @@
 //! Tests of complete ceremonies, honest and malicious, without the terminal.
 
+mod approvals;
 mod attacks;
 mod first_release;
 mod fleet;
@@ -12,7 +13,7 @@ use data_encoding::BASE64;
 use gatepass_break_glass::event::Event;
 use gatepass_break_glass::grant::Grant;
 use gatepass_break_glass::issuers::Issuers;
-use gatepass_break_glass::kit::{Holder, Kit, Server};
+use gatepass_break_glass::kit::{Holder, Kit, KitAlgorithm, Server};
 use gatepass_break_glass::name::{Name, Reason};
 use gatepass_break_glass::recipients::{RecipientError, Recipients};
 use gatepass_break_glass::request::{Request, RequestKind};
@@ -21,11 +22,12 @@ use time::OffsetDateTime;
 use time::macros::datetime;
 use zeroize::Zeroizing;
 
-use crate::approver::{Approval, HolderResponse, approve_request};
+use crate::approver::{HolderResponse, Progress, approve_request};
 use crate::encryption::{Prompter, parse_recipients, read_identities};
 use crate::keygen::{KitSpec, generate};
 use crate::log::{Entry, Report, last_drills};
-use crate::requester::{Ceremony, NextStep};
+use crate::requester::{Ceremony, CeremonyError, NextStep};
+use crate::scheme::frost::key_package;
 use crate::share::{Share, ShareError};
 
 const NOW: OffsetDateTime = datetime!(2026-12-11 14:40 UTC);
@@ -91,24 +93,25 @@ fn generate_kit(threshold: u16) -> (Kit, Vec<Share>) {
             threshold,
             &["alice", "bob", "carol", "dave"].map(|name| (name, passphrase)),
         ),
+        KitAlgorithm::Ed25519,
         &mut OsRng,
     )
     .unwrap()
 }
 
-fn certificate_request(reason: &str, seconds: u32) -> RequestKind {
-    let key = generate_public_key();
+fn certificate_request(kit: &Kit, seconds: u32) -> RequestKind {
+    let key = generate_public_key(kit);
     RequestKind::Certificate {
-        reason: Reason::try_from(reason.to_owned()).unwrap(),
+        reason: Reason::try_from("IdP down".to_owned()).unwrap(),
         seconds,
         key: BASE64.encode(&key),
     }
 }
 
-/// A new public key: an uncompressed P-256 point.
-fn generate_public_key() -> Vec<u8> {
-    use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair, KeyPair as _};
-    let key = EcdsaKeyPair::generate(&ECDSA_P256_SHA256_ASN1_SIGNING).unwrap();
+/// A requester's new public key, as an uncompressed point.
+fn generate_public_key(kit: &Kit) -> Vec<u8> {
+    use aws_lc_rs::signature::{EcdsaKeyPair, KeyPair as _};
+    let key = EcdsaKeyPair::generate(kit.algorithm().requester_key().der_signing()).unwrap();
     key.public_key().as_ref().to_vec()
 }
 
@@ -117,7 +120,7 @@ fn begin_ceremony<'k>(kit: &'k Kit, local_shares: &[Share]) -> Ceremony<'k> {
         kit,
         name("alice"),
         NOW,
-        certificate_request("IdP down", 3600),
+        certificate_request(kit, 3600),
         Issuers::default(),
         local_shares,
         &mut OsRng,
@@ -141,8 +144,8 @@ fn begin_drill<'k>(kit: &'k Kit, local_shares: &[Share]) -> Ceremony<'k> {
 /// Responds as the holder who completes the quorum.
 fn approve_and_sign(share: &Share, request: &Request) -> HolderResponse {
     match approve_request(share.clone(), request.clone(), &mut OsRng).unwrap() {
-        Approval::Signed(response) => response,
-        Approval::Committed(..) => panic!("the quorum needs more than one further holder"),
+        Progress::Signed(signed) => signed.response,
+        Progress::Committed(..) => panic!("the quorum needs more than one further holder"),
     }
 }
 
@@ -198,7 +201,7 @@ fn multiple_remote_holders_commit_before_signing() {
     let pending = [&shares[1], &shares[3]].map(|share| {
         let approval =
             approve_request(share.clone(), ceremony.request().clone(), &mut OsRng).unwrap();
-        let Approval::Committed(pending, commitment) = approval else {
+        let Progress::Committed(pending, commitment) = approval else {
             panic!("a holder signed before all had committed");
         };
         assert!(commitment.share.is_none());
@@ -210,17 +213,37 @@ fn multiple_remote_holders_commit_before_signing() {
     };
     for pending in pending {
         assert!(matches!(ceremony.step(), NextStep::Wait { .. }));
-        let signed_response = pending
+        let signed = pending
             .sign(&round_two)
             .map_err(|(_, error)| error)
             .unwrap();
-        ceremony.add_response(&signed_response).unwrap();
+        ceremony.add_response(&signed.response).unwrap();
     }
     assert_eq!(ceremony.step(), NextStep::Finish);
     assert_eq!(
         ceremony.finish().unwrap().holders,
         ["bob", "dave"].map(name)
     );
+}
+
+#[test]
+fn first_response_is_recognized_in_round_two() {
+    let (kit, shares) = generate_kit(2);
+    let mut ceremony = begin_ceremony(&kit, &[]);
+    let [first_response, _] = [&shares[0], &shares[1]].map(|share| {
+        let progress = approve_request(share.clone(), ceremony.request().clone(), &mut OsRng);
+        let Ok(Progress::Committed(_, response)) = progress else {
+            panic!("a holder signed before all had committed");
+        };
+        ceremony.add_response(&response).unwrap();
+        response
+    });
+    assert!(matches!(ceremony.step(), NextStep::Send(_)));
+
+    let result = ceremony.add_response(&first_response);
+
+    assert!(matches!(result, Err(CeremonyError::FirstRoundResponse(_))));
+    assert!(matches!(ceremony.step(), NextStep::Wait { needed: 2, .. }));
 }
 
 #[test]
@@ -243,7 +266,7 @@ fn share_decrypts_only_with_its_holders_secret() {
         ("bob", &[&bob_key]),
         ("carol", &["passphrase"]),
     ];
-    let (kit, shares) = generate(spec(2, &holders), &mut OsRng).unwrap();
+    let (kit, shares) = generate(spec(2, &holders), KitAlgorithm::Ed25519, &mut OsRng).unwrap();
     let no_secrets = ScriptedPrompter::with_secrets(&[]);
     let file = shares[0].encrypt(&no_secrets).unwrap();
     assert_eq!(
@@ -321,7 +344,7 @@ fn kit_tolerates_unknown_recipient_type() {
     let passphrase: &[&str] = &["passphrase"];
     let mut spec = spec(2, &["alice", "bob", "carol"].map(|name| (name, passphrase)));
     spec.holders[2].lock = Recipients::try_from(vec!["age0old1qqqq".to_owned()]).unwrap();
-    let (kit, _) = generate(spec, &mut OsRng).unwrap();
+    let (kit, _) = generate(spec, KitAlgorithm::Ed25519, &mut OsRng).unwrap();
     assert_eq!(Kit::parse(&kit.file_contents()).unwrap().hash(), kit.hash());
     for unsafe_key in ["", "age0 \u{202e}", "two\nlines", "age0  old"] {
         let result = Recipients::try_from(vec![unsafe_key.to_owned()]);
@@ -411,7 +434,7 @@ fn detects_forged_log_entries() {
     // Swapped signature shares still add up to a valid signature, so each share must be verified
     // separately.
     let mut swapped = signature_shares.clone();
-    let [first, second] = [&shares[0], &shares[1]].map(|share| *share.key().identifier());
+    let [first, second] = [&shares[0], &shares[1]].map(|share| *key_package(share).identifier());
     swapped.insert(first, signature_shares[&second]);
     swapped.insert(second, signature_shares[&first]);
     let swapped = Event::Granted {
@@ -486,7 +509,7 @@ fn last_drills_include_only_this_kits_drills() {
     assert!(
         drilled_holders(&log_line(
             &kit,
-            certificate_request("IdP down", 3600),
+            certificate_request(&kit, 3600),
             &shares[..2]
         ))
         .is_empty()

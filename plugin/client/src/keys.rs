@@ -127,7 +127,15 @@ pub struct CredentialKey(KeyPair);
 
 impl CredentialKey {
     pub fn generate() -> Result<Self, KeyError> {
-        Ok(Self(KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?))
+        Self::generate_for(KeyAlgorithm::EcdsaP256)
+    }
+
+    pub fn generate_for(algorithm: KeyAlgorithm) -> Result<Self, KeyError> {
+        let algorithm = match algorithm {
+            KeyAlgorithm::EcdsaP256 => &rcgen::PKCS_ECDSA_P256_SHA256,
+            KeyAlgorithm::EcdsaP384 => &rcgen::PKCS_ECDSA_P384_SHA384,
+        };
+        Ok(Self(KeyPair::generate_for(algorithm)?))
     }
 
     /// Parses the output of [`Self::pem`].

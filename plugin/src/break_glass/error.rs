@@ -115,11 +115,9 @@ pub enum BreakGlassError {
 impl CommandError for BreakGlassError {
     fn hint(&self) -> Option<String> {
         Some(match self {
-            Self::NoKit => {
-                "ask a holder for the kit (it is public, and every share file contains it), then \
+            Self::NoKit => "ask a holder for the kit (every share file contains it), then \
                  run: kubectl gatepass break-glass verify FILE --keep"
-                    .into()
-            }
+                .into(),
             Self::NotReady { remedy, .. } | Self::NoAccess { remedy, .. } => remedy.clone(),
             Self::NoSessionForCluster(_) => {
                 format!("if you still cannot log in, run: {OPEN_COMMAND}")

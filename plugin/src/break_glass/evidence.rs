@@ -29,7 +29,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for a server that did not respond to its probe.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The ceremony's `Granted` event, and the certificate and key (both PEM) to send it with.
+/// The log event of a grant, and the certificate and key (both PEM) to send it with.
 pub struct Evidence<'a> {
     pub event: Event,
     pub certificate: &'a str,

@@ -238,7 +238,7 @@ impl KitHealth {
 #[cfg(test)]
 pub(crate) mod tests {
     use gatepass_break_glass::event::Event;
-    use gatepass_break_glass::kit::{Holder, Server};
+    use gatepass_break_glass::kit::{Holder, KitAlgorithm, Server};
     use gatepass_ceremony::encryption::parse_recipients;
     use gatepass_ceremony::keygen::{KitSpec, generate};
     use gatepass_client::testing::fake_home::{FakeHome, UNREACHABLE_URL};
@@ -275,7 +275,7 @@ pub(crate) mod tests {
                 })
                 .into(),
         };
-        generate(spec, &mut OsRng).unwrap().0
+        generate(spec, KitAlgorithm::Ed25519, &mut OsRng).unwrap().0
     }
 
     #[test]

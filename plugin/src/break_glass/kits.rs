@@ -15,7 +15,7 @@ use super::error::BreakGlassError;
 use super::files::{file_error, read_regular_text, read_text, replace};
 use super::terminal::CeremonyTerminal;
 
-/// The kit directory. Kits are public files and are verified on every read.
+/// The kit directory. Kits are verified on every read.
 pub struct KitStore {
     dir: PathBuf,
     trusted_issuers: TrustedIssuersFile,

@@ -8,9 +8,9 @@ mod error;
 mod store;
 
 pub use error::EmergencySessionError;
+use gatepass_break_glass::certificate::credential_id;
 use gatepass_break_glass::issuers::Issuers;
 use gatepass_break_glass::kit::{Hash, Kit, Server};
-use gatepass_client::auth::certificate::credential_id;
 use gatepass_client::os::clock::seconds;
 use gatepass_client::text::escape::Escaped;
 use gatepass_client::text::hints::contexts_flags;

@@ -50,6 +50,8 @@ pub fn decrypt(
     let ciphertext = read_text(&files.share)?;
     let mut files = files.clone();
     let mut attempts = 0;
+    let mut default_key =
+        default_ssh_key(&ciphertext, terminal).filter(|key| !files.identities.contains(key));
 
     loop {
         let error = match decrypt_with_any_key(&files, &ciphertext, terminal) {
@@ -82,12 +84,26 @@ pub fn decrypt(
                 "Path to the age or OpenSSH private key that decrypts {}:",
                 files.share.display()
             );
-            let Some(path) = terminal.prompt_path(&question)? else {
+            let answer = match default_key.take() {
+                Some(key) => terminal.prompt_path_or(&question, &key)?,
+                None => terminal.prompt_path(&question)?,
+            };
+            let Some(path) = answer else {
                 return Err(error);
             };
             files.identities = vec![path];
         }
     }
+}
+
+/// OpenSSH's default key of the type that the share file is encrypted to.
+fn default_ssh_key(text: &str, terminal: &CeremonyTerminal) -> Option<PathBuf> {
+    let file = ShareFile::parse(text).ok()?;
+
+    ["ed25519", "rsa"]
+        .into_iter()
+        .filter(|key_type| file.has_recipient_type(&format!("ssh-{key_type}")))
+        .find_map(|key_type| terminal.offerable_file(&format!(".ssh/id_{key_type}")))
 }
 
 /// Tries each key in turn, and continues after an error, because the keys may belong to several

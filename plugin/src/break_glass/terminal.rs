@@ -5,7 +5,8 @@ mod path;
 mod table;
 
 use std::collections::VecDeque;
-use std::path::PathBuf;
+use std::io::IsTerminal as _;
+use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::{io, mem};
 
@@ -26,6 +27,7 @@ use super::error::BreakGlassError;
 pub struct CeremonyTerminal {
     input: Mutex<Input>,
     home: Option<PathBuf>,
+    is_interactive: bool,
     /// Whether an empty line skips a prompt for a path or a secret, instead of repeating it.
     can_skip: bool,
 }
@@ -60,6 +62,7 @@ impl CeremonyTerminal {
     pub fn stdio(home: Option<PathBuf>) -> Self {
         Self {
             home,
+            is_interactive: io::stdin().is_terminal(),
             ..Self::with_input(stdin_lines())
         }
     }
@@ -74,6 +77,7 @@ impl CeremonyTerminal {
                 was_read: false,
             }),
             home: None,
+            is_interactive: false,
             can_skip: true,
         }
     }
@@ -135,6 +139,32 @@ impl CeremonyTerminal {
             return Ok(None);
         }
         Ok(Some(path::parse(&answer, self.home.as_deref())))
+    }
+
+    /// Returns a file in the home directory, if it exists and a prompt may offer it. Nothing is
+    /// offered to a script, for which an empty line must keep its meaning.
+    pub fn offerable_file(&self, name: &str) -> Option<PathBuf> {
+        let path = self.home.as_ref()?.join(name);
+        (self.is_interactive && path.is_file()).then_some(path)
+    }
+
+    /// Like [`Self::prompt_path`], but an empty line selects `default`, and `no` skips or declines.
+    pub fn prompt_path_or(
+        &self,
+        question: &str,
+        default: &Path,
+    ) -> Result<Option<PathBuf>, BreakGlassError> {
+        let answer = self.prompt_line(&format!(
+            "{question}\n(press Enter for {})",
+            escape::path(default)
+        ))?;
+
+        match answer.to_lowercase().as_str() {
+            "" => Ok(Some(default.into())),
+            "no" if self.can_skip => Ok(None),
+            "no" => Err(BreakGlassError::Declined),
+            _ => Ok(Some(path::parse(&answer, self.home.as_deref()))),
+        }
     }
 
     /// Prompts until the answer is yes or no, so that a typo does not abort a ceremony.

@@ -2,7 +2,9 @@
 
 use std::path::PathBuf;
 
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
+use gatepass_break_glass::kit::KitAlgorithm;
 use gatepass_client::text::duration;
 use time::Duration;
 
@@ -11,8 +13,7 @@ use super::{OutputFormat, SelectionArgs};
 /// The `break-glass` subcommands.
 #[derive(Clone, Debug, Subcommand)]
 pub enum BreakGlassCommand {
-    /// Create an emergency CA: its key is split into one share file per holder, and a public kit
-    /// file describes it
+    /// Create one encrypted share file for each holder, and the kit file that identifies them
     #[command(after_long_help = INIT_HELP)]
     Init(Box<InitArgs>),
     /// Start an emergency session with a certificate that a quorum of holders signs, valid for up
@@ -74,12 +75,13 @@ Each holder sends you a public key, which is used to encrypt their share file:
   age1yubikey1…        the key of an age plugin, which must be in PATH
   passphrase           a last resort: the holder types one on this machine
 
-  kubectl gatepass break-glass init --threshold 2 \\
+  kubectl gatepass break-glass init --threshold 2 --algorithm ecdsa-p384 \\
     --holder alice=age1… --holder bob=bob.pub --holder carol=age1…
 
 If kubectl's current context uses the gateway, emergency access also goes
 through the gateway, and the API server needs no configuration change.
-With --fleet, one kit serves many gateways.
+With --fleet, one kit serves many gateways. For a kit that an API server trusts,
+omit --algorithm.
 
 An attacker could send you a key in a holder's name, so verify each key in a
 call. All shares are briefly in memory, so consider running this command on a
@@ -172,6 +174,11 @@ pub struct InitArgs {
     /// Number of holders required for a quorum; at least 2
     #[arg(long, value_name = "M")]
     pub threshold: u16,
+    /// How the holders sign: ecdsa-p384 takes one round and works only at gateways; ed25519 also
+    /// works at API servers [default: ed25519; with --rotate at a gateway, that of the previous
+    /// kit]
+    #[arg(long, value_name = "NAME", value_parser = algorithm_parser())]
+    pub algorithm: Option<KitAlgorithm>,
     /// Create a kit with this display name for a fleet; each gateway opts in to it, and each
     /// certificate lists the gateways that it is for
     #[arg(
@@ -198,13 +205,20 @@ pub struct InitArgs {
     /// the emergency certificate instead [default: from the context]
     #[arg(long, value_name = "URL")]
     pub issuer: Option<String>,
-    /// Create a new CA for a cluster or fleet that already has a kit on this machine, to change
+    /// Create a new kit for a cluster or fleet that already has one on this machine, to change
     /// holders or replace lost shares
     #[arg(long)]
     pub rotate: bool,
     /// Existing directory to write the share files and the kit to
     #[arg(long, value_name = "DIR", default_value = ".")]
     pub out: PathBuf,
+}
+
+fn algorithm_parser() -> impl TypedValueParser<Value = KitAlgorithm> {
+    PossibleValuesParser::new(["ecdsa-p384", "ed25519"]).map(|name| match name.as_str() {
+        "ed25519" => KitAlgorithm::Ed25519,
+        _ => KitAlgorithm::EcdsaP384,
+    })
 }
 
 #[derive(Clone, Debug, Args)]

@@ -129,7 +129,7 @@ fn sessions_without_evidence(issuer: &Issuer) -> String {
 }
 
 /// The certificate and key that the plugin gives kubectl for this gateway.
-fn identity_at(gateway: &Issuer, machine: &Machine) -> Identity {
+pub(super) fn identity_at(gateway: &Issuer, machine: &Machine) -> Identity {
     let mut command = machine.get_credential_command_at_gateway(gateway);
     let credential = machine.run(&mut command).expect_ok().json();
     let field = |name: &str| {

@@ -17,6 +17,10 @@ use crate::break_glass::offline::decrypt_share;
 
 static DIRS: TestDirs = TestDirs::new("key_exposure");
 
+pub(super) fn key_package(share: &Share) -> KeyPackage {
+    KeyPackage::deserialize(share.secret()).expect("a share of an Ed25519 kit")
+}
+
 /// Reconstructs the CA's private scalar from all shares. The Gatepass binaries never do this.
 #[expect(
     clippy::disallowed_methods,
@@ -24,12 +28,12 @@ static DIRS: TestDirs = TestDirs::new("key_exposure");
               reconstruct it"
 )]
 fn reconstruct_ca_key(shares: &[Share]) -> Vec<u8> {
-    let keys: Vec<KeyPackage> = shares.iter().map(|share| share.key().clone()).collect();
+    let keys: Vec<KeyPackage> = shares.iter().map(key_package).collect();
     let key = reconstruct(&keys).expect("the shares form a quorum");
     let public_key = frost_ed25519::VerifyingKey::from(&key);
     assert_eq!(
         &public_key,
-        shares[0].key().verifying_key(),
+        keys[0].verifying_key(),
         "the reconstructed key is the CA's"
     );
     key.serialize()
@@ -102,7 +106,7 @@ fn files_containing(files: &[PathBuf], needles: &[Vec<u8>]) -> BTreeSet<PathBuf>
 fn assert_key_absent(label: &str, pid: u32, key: &[u8], shares: &[&Share]) {
     let scalars = shares
         .iter()
-        .map(|share| share.key().signing_share().serialize());
+        .map(|share| key_package(share).signing_share().serialize());
     // Positive control: a scan that finds the shares would also find the key.
     let counts = count_occurrences(pid, &scalars.collect::<Vec<_>>());
     assert!(
@@ -141,7 +145,7 @@ fn ca_key_never_appears_in_files_or_memory() {
     let (bob, _) = quorum.approve_request("bob", &requester_without_share.next_message());
     assert_key_absent("approve", bob.pid(), &key, &[bob_share]);
     let other_shares =
-        [alice_share, carol_share].map(|share| share.key().signing_share().serialize());
+        [alice_share, carol_share].map(|share| key_package(share).signing_share().serialize());
     assert_eq!(
         count_occurrences(bob.pid(), &other_shares),
         [0, 0],
@@ -176,7 +180,7 @@ fn ca_key_never_appears_in_files_or_memory() {
         BTreeSet::new()
     );
     for share in &shares {
-        let scalar = share.key().signing_share().serialize();
+        let scalar = key_package(share).signing_share().serialize();
         assert_eq!(
             files_containing(&written_files, &encodings(&scalar)),
             BTreeSet::new(),

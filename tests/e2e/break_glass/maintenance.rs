@@ -100,7 +100,7 @@ fn drill_verifies_shares_without_granting_access() {
         .expect_refused(&["1 of the checks failed"]);
 
     let ca_pem = alice.run(&["verify", "--ca"]).expect_ok().stdout;
-    assert_eq!(ca_pem, quorum.kit().certificate_pem());
+    assert_eq!(Some(&ca_pem), quorum.kit().certificate_pem().as_ref());
     cluster.trust_client_ca(&ca_pem);
     cluster.bind_break_glass();
     let output = run_drill("carol", true);

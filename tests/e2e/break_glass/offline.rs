@@ -25,6 +25,8 @@ use zeroize::Zeroizing;
 
 use crate::assertions::assert_contains;
 
+use super::key_exposure::key_package;
+
 static DIRS: TestDirs = TestDirs::new("offline");
 /// The URL of an issuer that is down.
 const UNREACHABLE_ISSUER: &str = "https://localhost:1";
@@ -213,7 +215,9 @@ fn assert_messages_contain_no_secrets(messages: [String; 2], holders: [&Particip
     });
 
     let secrets = holders.map(|participant| {
-        let scalar = decrypt_share(participant).key().signing_share().serialize();
+        let scalar = key_package(&decrypt_share(participant))
+            .signing_share()
+            .serialize();
         let encoded = [
             data_encoding::HEXLOWER.encode(&scalar),
             data_encoding::BASE64.encode(&scalar),
@@ -333,9 +337,7 @@ fn last_remote_holder_needs_one_round_trip() {
     let mut command = alice.command(&[&OPEN_ARGS[..], &["--as", "alice"]].concat());
     command.env("USER", "asmith");
     let mut requester = PipedProcess::start("alice", command);
-    let shown = requester.wait_for(
-        "Share file of a holder who is at this machine (press Enter if there are no more):",
-    );
+    let shown = requester.wait_for("(if there are no more, press Enter to print the request):");
     for expected in [
         "55 minutes, until ",
         "Using your share file",

@@ -34,8 +34,7 @@ fn ceremony_recovers_from_invalid_input() {
     abort(requester);
 
     let mut requester = alice.start_piped(&OPEN_ARGS);
-    let share_prompt =
-        "Share file of a holder who is at this machine (press Enter if there are no more):";
+    let share_prompt = "(if there are no more, press Enter to print the request):";
     let enter_key = |process: &mut PipedProcess, participant: &Participant| {
         process.wait_for("private key that decrypts ");
         process.send(&path_arg(&participant.identity_file()));
@@ -542,4 +541,24 @@ fn prompts_are_visible_while_stderr_is_captured() {
     shell.type_line(&request);
 
     shell.wait_for("words");
+}
+
+#[test]
+fn default_ssh_key_is_offered_only_at_a_terminal() {
+    let dir = DIRS.dir("default-key");
+    let holders = ["alice", "bob"].map(|name| Participant::new(&dir, name, KeyKind::SshEd25519));
+    let quorum = Quorum::with_participants(&dir, holders.into());
+    let alice = quorum.participant("alice");
+    fs::create_dir(alice.file(".ssh")).expect("the home directory is writable");
+    fs::rename(alice.identity_file(), alice.file(".ssh/id_ed25519")).expect("the key exists");
+    let args = ["drill", "--share", SHARE_FILE];
+
+    let mut script = alice.start_piped(&args);
+    script.send("");
+    script.wait_for("Waiting for 2 more");
+
+    let mut terminal = alice.start_in_terminal(&args);
+    terminal.wait_for(".ssh/id_ed25519)");
+    terminal.type_line("");
+    terminal.wait_for("Waiting for 1 more");
 }

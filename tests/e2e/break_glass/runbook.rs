@@ -220,7 +220,7 @@ fn runbook_works_with_remote_holders() {
     // and the ceremony continues.
     let (_, late_response) = fixture.quorum.approve_request("erin", &request);
     shell.press(&late_response);
-    shell.wait_for("Enough holders have already approved, so erin is not needed.");
+    shell.wait_for("Enough holders have already responded, so erin is not needed.");
     shell.type_line("no");
     for terminal in &mut terminals {
         terminal.press(&round_two);

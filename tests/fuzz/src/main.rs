@@ -24,7 +24,7 @@ struct Target {
     run: fn(&[u8]),
 }
 
-const TARGETS: [Target; 13] = [
+const TARGETS: [Target; 14] = [
     exchange::TOKENS,
     exchange::PROOFS,
     exchange::REQUESTS,
@@ -37,6 +37,7 @@ const TARGETS: [Target; 13] = [
     client::KUBECONFIGS,
     client::METADATA,
     client::AGENT_RESPONSES,
+    break_glass::APPROVALS,
     break_glass::MESSAGES,
 ];
 

@@ -1,4 +1,4 @@
-//! A break-glass kit (the CA's public file), and the holders of the CA key's shares, each on their
+//! A break-glass kit, and the holders of the CA key's shares, each on their
 //! own machine.
 
 use std::fs;
@@ -128,7 +128,7 @@ impl Quorum {
     /// Makes the API server trust the kit's CA, and applies the ClusterRoleBinding for the
     /// break-glass group.
     pub fn grant_access_to(&self, cluster: &Cluster) {
-        cluster.trust_client_ca(&self.kit().certificate_pem());
+        cluster.trust_client_ca(&self.kit().certificate_pem().expect("an Ed25519 kit"));
         cluster.bind_break_glass();
     }
 

@@ -44,7 +44,7 @@ pub struct GatewayCredential {
     pub origin: Origin,
     /// The credential ID of the certificate. The tokens that were issued with it share this ID.
     pub credential_id: String,
-    /// See [`CredentialIds`].
+    /// See [`CredentialIds`]. For break-glass, it is the hash of the certificate's bytes.
     alternate_id: Option<String>,
     /// The [`key_id`](crate::token::ids::key_id) of the certificate's key.
     key: String,

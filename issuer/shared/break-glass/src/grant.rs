@@ -1,14 +1,14 @@
-//! The result of a ceremony. Anyone who has the kit can rebuild it from the signature shares, and
-//! so verify who signed.
+//! The result of a ceremony. Anyone who has the kit can rebuild it from its [`Proof`], and so
+//! verify who signed.
 
 use std::collections::BTreeMap;
 
-use aws_lc_rs::digest::{SHA256, digest};
-use data_encoding::HEXLOWER;
 use frost_ed25519::round2::SignatureShare;
 use frost_ed25519::{Error as FrostError, Identifier, SigningPackage, aggregate};
+use rustls_pki_types::CertificateDer;
 
-use crate::certificate;
+use crate::approval::{Approval, is_quorum};
+use crate::certificate::{self, approved, signed};
 use crate::kit::{Kit, signature_bytes};
 use crate::name::Name;
 use crate::request::{Request, RequestError, Signers};
@@ -19,19 +19,38 @@ pub type SignatureShares = BTreeMap<Identifier, SignatureShare>;
 #[derive(Clone, Debug)]
 pub struct Grant {
     pub request: Request,
-    pub signers: Signers,
-    pub shares: SignatureShares,
+    pub proof: Proof,
     pub holders: Vec<Name>,
     /// `None` for a drill.
     pub certificate: Option<Certificate>,
 }
 
+/// What the holders contributed to a grant.
+#[derive(Clone, Debug)]
+pub enum Proof {
+    /// For an Ed25519 kit.
+    Shares(Signers, SignatureShares),
+    /// For a P-384 kit.
+    Approvals(Vec<Approval>),
+}
+
 /// A certificate that a quorum signed.
 #[derive(Clone, Debug)]
 pub struct Certificate {
+    pub der: CertificateDer<'static>,
     pub pem: String,
-    /// `X509SHA256=…`, as the API server reports it.
+    /// `X509SHA256=…`, as in audit logs.
     pub credential_id: String,
+}
+
+impl From<CertificateDer<'static>> for Certificate {
+    fn from(der: CertificateDer<'static>) -> Self {
+        Self {
+            pem: certificate::pem(&der),
+            credential_id: certificate::credential_id(&der),
+            der,
+        }
+    }
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -42,6 +61,31 @@ pub enum GrantError {
     Frost(#[from] FrostError),
     #[error(transparent)]
     Certificate(#[from] der::Error),
+    #[error("the signatures are not those of a quorum of this kit")]
+    NoQuorum,
+}
+
+/// Verifies the approvals of a P-384 kit's holders, and builds the certificate around them.
+pub fn approved_grant(
+    kit: &Kit,
+    request: Request,
+    approvals: Vec<Approval>,
+) -> Result<Grant, GrantError> {
+    if !is_quorum(&approvals, kit, &request.message(kit)?) {
+        return Err(GrantError::NoQuorum);
+    }
+
+    let certificate = match request.leaf(kit)? {
+        Some(leaf) => Some(approved::build(kit, &leaf, &request, &approvals)?.into()),
+        None => None,
+    };
+
+    Ok(Grant {
+        holders: approvals.iter().map(|one| one.holder.clone()).collect(),
+        request,
+        proof: Proof::Approvals(approvals),
+        certificate,
+    })
 }
 
 /// Verifies each signature share and aggregates them. Only the holder of a key share can produce
@@ -52,33 +96,26 @@ pub fn aggregate_grant(
     signers: Signers,
     shares: SignatureShares,
 ) -> Result<Grant, GrantError> {
+    let keys = kit.shared_keys().ok_or(GrantError::NoQuorum)?;
     let message = request.message(kit)?;
     for (id, share) in &shares {
         verify_share(kit, &signers, *id, share, &message)?;
     }
 
     let package = SigningPackage::new(signers.clone(), &message);
-    let signature = aggregate(&package, &shares, &kit.payload().keys)?;
+    let signature = aggregate(&package, &shares, keys)?;
 
     let certificate = if request.is_drill() {
         None
     } else {
-        let der = certificate::assemble(&message, &signature_bytes(&signature))?;
-        Some(Certificate {
-            pem: certificate::pem(&der),
-            credential_id: format!(
-                "X509SHA256={}",
-                HEXLOWER.encode(digest(&SHA256, &der).as_ref())
-            ),
-        })
+        Some(signed::assemble(&message, &signature_bytes(&signature))?.into())
     };
 
     let holders = kit.holders().filter(|(id, _)| shares.contains_key(id));
     Ok(Grant {
         holders: holders.map(|(_, name)| name.clone()).collect(),
         request,
-        signers,
-        shares,
+        proof: Proof::Shares(signers, shares),
         certificate,
     })
 }
@@ -91,7 +128,7 @@ pub fn verify_share(
     share: &SignatureShare,
     message: &[u8],
 ) -> Result<(), FrostError> {
-    let keys = &kit.payload().keys;
+    let keys = kit.shared_keys().ok_or(FrostError::UnknownIdentifier)?;
     let verifying_share = keys
         .verifying_shares()
         .get(&id)

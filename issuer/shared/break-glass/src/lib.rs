@@ -1,9 +1,12 @@
 //! Verifies break-glass kits and certificates, for both the plugin and the issuer.
 //!
-//! **Start at [`kit::Kit`]**, the public file with a CA's public key, its holders and their
+//! **Start at [`kit::Kit`]**, the file that lists the holders, their public keys and their
 //! [`recipients`]. A quorum of holders signs a [`request`], which yields a [`grant`] with a client
 //! [`certificate`] that is valid for at most an hour. An [`event`] carries the proof of who signed.
 //! Kits and requests travel as text ([`armor`]), and users compare them by their [`words`].
+//!
+//! The [`kit::KitAlgorithm`] determines whether the holders produce one signature together, or an
+//! [`approval`] each.
 //!
 //! A kit belongs to one cluster or to a fleet. A fleet kit names no cluster, so each of its
 //! requests and certificates lists [`issuers`].
@@ -11,9 +14,10 @@
 //! `issuer/shared/break-glass/FORMATS.md` specifies the formats and the cryptography.
 //!
 //! This crate handles no secrets: key generation, shares and signing are in `gatepass-ceremony`.
-//! The issuer's core uses it, so it may depend only on `gatepass-escape` and on libraries for
-//! signatures and encodings. It must not depend on age, or do any I/O.
+//! The issuer's core uses it, so it may depend only on `gatepass-algorithm`, `gatepass-escape` and
+//! libraries for signatures and encodings. It must not depend on age, or do any I/O.
 
+pub mod approval;
 pub mod armor;
 pub mod certificate;
 pub mod event;

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1, ParsedPublicKey};
 use data_encoding::BASE64;
 use frost_ed25519::Identifier;
 use frost_ed25519::round1::SigningCommitments;
@@ -13,9 +12,9 @@ use time::macros::format_description;
 use time::{Duration, OffsetDateTime, UtcOffset};
 
 use crate::armor::Armored;
-use crate::certificate::{GROUP, LIFETIMES, Leaf, USER_PREFIX};
+use crate::certificate::{self, GROUP, LIFETIMES, Leaf, USER_PREFIX, is_point_of, signed};
 use crate::issuers::Issuers;
-use crate::kit::{Hash, Kit};
+use crate::kit::{Hash, Kit, KitAlgorithm};
 use crate::name::{Escaped, Name, Reason};
 use crate::words::{Words, sha256};
 
@@ -49,7 +48,8 @@ pub struct Terms {
     #[serde(default, skip_serializing_if = "Issuers::is_empty")]
     pub issuers: Issuers,
     /// The holders who sign on the requester's machine, with their commitments. If the quorum needs
-    /// only one more holder, that holder can use the commitments to sign in a single round.
+    /// only one more holder, that holder can use the commitments to sign in a single round. Always
+    /// empty for a P-384 kit.
     pub signers: Signers,
 }
 
@@ -65,7 +65,7 @@ pub enum RequestKind {
         reason: Reason,
         /// The total lifetime, including the backdated part.
         seconds: u32,
-        /// The requester's public key: an uncompressed P-256 point in base64.
+        /// The requester's public key: an uncompressed point in base64.
         key: String,
     },
     /// A drill, which gives no access.
@@ -105,6 +105,8 @@ pub enum RequestError {
     )]
     Terms(&'static str),
 }
+
+const INVALID_TIME: RequestError = RequestError::Terms("the request has an invalid timestamp");
 
 impl Request {
     pub fn new(terms: Terms) -> Self {
@@ -152,6 +154,21 @@ impl Request {
     /// Builds the bytes to sign. They are derived locally from the terms that the approver sees, so
     /// the requester cannot substitute other bytes. Fails if the request is not valid for the kit.
     pub fn message(&self, kit: &Kit) -> Result<Vec<u8>, RequestError> {
+        Ok(match (kit.algorithm(), self.leaf(kit)?) {
+            (KitAlgorithm::EcdsaP384, _) => {
+                [b"gatepass/approval/v3\0", self.text.as_bytes()].concat()
+            }
+            (KitAlgorithm::Ed25519, None) => {
+                [b"gatepass/drill/v2\0".as_slice(), &self.hash().0].concat()
+            }
+            (KitAlgorithm::Ed25519, Some(leaf)) => {
+                signed::tbs_leaf(kit.ca(), &leaf).map_err(|_| INVALID_TIME)?
+            }
+        })
+    }
+
+    /// Validates the request, and returns the certificate that it asks for. `None` for a drill.
+    pub fn leaf(&self, kit: &Kit) -> Result<Option<Leaf>, RequestError> {
         let terms = &self.terms;
         if terms.kit != kit.hash() {
             return Err(RequestError::KitMismatch {
@@ -160,7 +177,10 @@ impl Request {
             });
         }
 
-        let is_holder = |signer: &Identifier| kit.holders().any(|(id, _)| id == *signer);
+        let is_holder = |signer: &Identifier| {
+            kit.shared_keys()
+                .is_some_and(|keys| keys.verifying_shares().contains_key(signer))
+        };
         if terms.signers.len() > kit.threshold() || !terms.signers.keys().all(is_holder) {
             return Err(RequestError::Terms(
                 "the request lists signers that do not match this kit",
@@ -174,7 +194,7 @@ impl Request {
         }
 
         let RequestKind::Certificate { seconds, key, .. } = &terms.ask else {
-            return Ok([b"gatepass/drill/v2\0".as_slice(), &self.hash().0].concat());
+            return Ok(None);
         };
         if !LIFETIMES.contains(&Duration::seconds((*seconds).into())) {
             return Err(RequestError::Terms(
@@ -183,24 +203,22 @@ impl Request {
             ));
         }
 
-        let invalid_key = RequestError::Terms("the request has an invalid public key");
-        let key = BASE64
-            .decode(key.as_bytes())
-            .map_err(|_| invalid_key.clone())?;
-        // A point that is not on the curve would produce an unusable certificate.
-        ParsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, &key).map_err(|_| invalid_key.clone())?;
+        let key = BASE64.decode(key.as_bytes()).unwrap_or_default();
+        if !is_point_of(kit.algorithm().requester_key(), &key) {
+            return Err(RequestError::Terms("the request has an invalid public key"));
+        }
 
         let (not_before, not_after) = self.validity().expect("the request is for a certificate");
-        let leaf = Leaf {
-            user: &terms.by,
-            key: key.as_slice().try_into().map_err(|_| invalid_key)?,
-            serial: &self.hash().0,
-            issuers: &terms.issuers,
+        certificate::validity(not_before, not_after).map_err(|_| INVALID_TIME)?;
+
+        Ok(Some(Leaf {
+            user: terms.by.clone(),
+            key,
+            serial: self.hash().0,
+            issuers: terms.issuers.clone(),
             not_before,
             not_after,
-        };
-        let tbs = kit.ca().tbs_leaf(&leaf);
-        tbs.map_err(|_| RequestError::Terms("the request has an invalid timestamp"))
+        }))
     }
 
     /// The rows to show to an approver, safe for a terminal. Display [`Self::words`] below them and

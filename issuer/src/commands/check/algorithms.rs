@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use gatepass_algorithm::KeyAlgorithm;
+use gatepass_break_glass::kit::KitAlgorithm;
 use gatepass_core::timestamp::Timestamp;
 use x509_parser::oid_registry::{OID_NIST_EC_P521, OID_SIG_ED25519};
 use x509_parser::prelude::FromDer as _;
@@ -28,11 +29,12 @@ pub(crate) fn describe(
         .iter()
         .any(|(_, algorithm)| short_curves.contains(algorithm));
 
-    // An operator cannot choose the algorithms of these.
+    let kits = &config.cluster.break_glass;
+    keys.extend(
+        kits.iter()
+            .map(|kit| ("break-glass kit", kit.algorithm().to_string())),
+    );
     keys.push(("marker key", "HMAC-SHA-256".into()));
-    if !config.cluster.break_glass.is_empty() {
-        keys.push(("break-glass kit", ED25519.into()));
-    }
 
     let mut by_algorithm = BTreeMap::<_, Vec<_>>::new();
     for (name, algorithm) in keys {
@@ -48,6 +50,16 @@ pub(crate) fn describe(
         lines.push(
             "To replace the keys on 256-bit curves, see docs/keys.md#change-the-algorithm".into(),
         );
+    }
+    for kit in kits
+        .iter()
+        .filter(|kit| kit.algorithm() == KitAlgorithm::Ed25519)
+    {
+        lines.push(format!(
+            "One Ed25519 key gives emergency access while the kit {} is listed. Unless an API \
+             server needs that kit, see docs/break-glass.md#replace-a-kit",
+            kit.ca_id()
+        ));
     }
     lines.join("\n")
 }
@@ -124,6 +136,7 @@ fn algorithm_name(der: &[u8]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use fakes::quorum::Quorum;
     use rcgen::{KeyPair, PublicKeyData as _};
 
     use super::*;
@@ -140,6 +153,21 @@ mod tests {
             let key = KeyPair::generate_for(algorithm).unwrap();
             assert_eq!(algorithm_name(&key.subject_public_key_info()), name);
         }
+    }
+
+    #[tokio::test]
+    async fn notes_an_ed25519_kit_beside_its_replacement() {
+        let issuer = TestIssuer::new();
+        let configuration = Configuration::read(&issuer.config_path()).unwrap();
+        let mut config = RuntimeConfig::new(&configuration, NOW).unwrap();
+        let [old, new] = [KitAlgorithm::Ed25519, KitAlgorithm::EcdsaP384]
+            .map(|algorithm| Quorum::generate(None, algorithm).kit);
+        config.cluster.break_glass = vec![old.clone(), new.clone()];
+
+        let text = describe(&configuration, &config, NOW);
+
+        assert!(text.contains(&old.ca_id()), "{text}");
+        assert!(!text.contains(&new.ca_id()), "{text}");
     }
 
     #[tokio::test]

@@ -101,7 +101,7 @@ fn check_kit(kit: &Kit, url: &str, serving_keys: &[Vec<u8>]) -> CheckResult {
 #[cfg(test)]
 mod tests {
     use fakes::quorum::Quorum;
-    use gatepass_break_glass::kit::{SYSTEM_CAS, Server};
+    use gatepass_break_glass::kit::{KitAlgorithm, SYSTEM_CAS, Server};
 
     use super::*;
 
@@ -124,7 +124,7 @@ mod tests {
                 issuer: None,
             };
             let result = check_kit(
-                &Quorum::generate(Some(server)).kit,
+                &Quorum::generate(Some(server), KitAlgorithm::EcdsaP384).kit,
                 gateway,
                 &public_keys(&new),
             );

@@ -1,5 +1,5 @@
 //! The `breakGlass` setting, which lists the kits whose certificates the gateway accepts. A kit is
-//! the public file that identifies a break-glass CA, its cluster and the holders of its key shares.
+//! the file that identifies a cluster or fleet, its break-glass holders and their keys.
 
 use std::path::PathBuf;
 
@@ -14,7 +14,7 @@ use crate::config::{InvalidSetting, at_key};
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct BreakGlassKit {
-    /// Path to the public kit file from `kubectl gatepass break-glass init`. The kit must have been
+    /// Path to the kit file from `kubectl gatepass break-glass init`. The kit must have been
     /// created for `cluster.url`, or for a fleet.
     pub kit: File,
     /// Set this to `cluster.url` to confirm that the kit is for this cluster. Needed only if the

@@ -7,10 +7,9 @@ use gatepass_break_glass::request::RequestError;
 
 use super::*;
 use crate::approver::{ApprovalError, RoundTwo};
-use crate::requester::CeremonyError;
 
 /// Modifies a serialized request, as an attacker who relays it could.
-fn tamper(request: &Request, from: &str, to: &str) -> Request {
+pub(super) fn tamper(request: &Request, from: &str, to: &str) -> Request {
     let text = String::from(request.clone());
     assert!(text.contains(from), "{from}: {text}");
     Request::try_from(text.replace(from, to)).unwrap()
@@ -28,13 +27,17 @@ fn cannot_sign_below_threshold() {
     let mut signers = std::collections::BTreeMap::new();
     for share in &shares[..2] {
         let (nonce, commitments) =
-            frost_ed25519::round1::commit(share.key().signing_share(), &mut OsRng);
-        nonces.insert(*share.key().identifier(), nonce);
-        signers.insert(*share.key().identifier(), commitments);
+            frost_ed25519::round1::commit(key_package(share).signing_share(), &mut OsRng);
+        nonces.insert(*key_package(share).identifier(), nonce);
+        signers.insert(*key_package(share).identifier(), commitments);
     }
     let package = SigningPackage::new(signers, &message);
     for share in &shares[..2] {
-        let result = round2::sign(&package, &nonces[share.key().identifier()], share.key());
+        let result = round2::sign(
+            &package,
+            &nonces[key_package(share).identifier()],
+            &key_package(share),
+        );
         assert!(matches!(
             result,
             Err(frost_ed25519::Error::IncorrectNumberOfCommitments)
@@ -96,7 +99,7 @@ fn rejects_kit_that_one_user_could_use_alone() {
     ] {
         let error = spec(threshold, &holders).check().unwrap_err().to_string();
         assert!(error.contains(expected), "{expected}: {error}");
-        let error = generate(spec(threshold, &holders), &mut OsRng)
+        let error = generate(spec(threshold, &holders), KitAlgorithm::Ed25519, &mut OsRng)
             .err()
             .unwrap();
         assert!(error.to_string().contains(expected), "{error}");
@@ -208,7 +211,7 @@ fn legacy_files_fail_with_rotation_hint() {
 
 /// A kit message with arbitrary JSON content.
 #[derive(serde::Serialize, serde::Deserialize)]
-struct RawKit(serde_json::Value);
+pub(super) struct RawKit(pub(super) serde_json::Value);
 
 impl armor::Armored for RawKit {
     const LABEL: &'static str = "GATEPASS KIT";
@@ -248,7 +251,7 @@ fn rejects_share_file_with_mismatched_parts() {
     let renamed_share = Share::new(
         own_quorum.0.clone(),
         name("carol"),
-        own_quorum.1[1].key().clone(),
+        own_quorum.1[1].secret().to_vec().into(),
     );
     assert!(matches!(
         decrypt(&encrypt(&renamed_share)),
@@ -257,7 +260,7 @@ fn rejects_share_file_with_mismatched_parts() {
     let foreign_share = Share::new(
         own_quorum.0.clone(),
         name("bob"),
-        other_quorum.1[1].key().clone(),
+        other_quorum.1[1].secret().to_vec().into(),
     );
     assert!(matches!(
         decrypt(&encrypt(&foreign_share)),
@@ -344,7 +347,7 @@ fn rejects_request_with_invalid_terms() {
             &kit,
             name("alice"),
             NOW,
-            certificate_request("IdP down", seconds),
+            certificate_request(&kit, seconds),
             Issuers::default(),
             &[],
             &mut OsRng,
@@ -389,15 +392,10 @@ fn forged_responses_do_not_block_genuine_one() {
     let mut ceremony = begin_ceremony(&kit, &shares[..2]);
     let genuine = approve_and_sign(&shares[2], ceremony.request());
 
-    let earlier_grant = complete_ceremony(&kit, &shares);
+    let earlier_request = begin_ceremony(&kit, &shares[..2]).request().clone();
     let replayed = HolderResponse {
         request: genuine.request,
-        holder: name("carol"),
-        commitments: earlier_grant.signers[shares[2].key().identifier()],
-        share: earlier_grant
-            .shares
-            .get(shares[2].key().identifier())
-            .copied(),
+        ..approve_and_sign(&shares[2], &earlier_request)
     };
     let altered_response = |change: &dyn Fn(&mut HolderResponse)| {
         let mut response = genuine.clone();
@@ -458,8 +456,8 @@ fn recovers_from_forged_commitment() {
     )
     .unwrap()
     {
-        Approval::Committed(pending, commitment) => (pending, commitment),
-        Approval::Signed(_) => panic!("signed although the quorum needs two more holders"),
+        Progress::Committed(pending, commitment) => (pending, commitment),
+        Progress::Signed(_) => panic!("signed although the quorum needs two more holders"),
     };
     let (_, mut forged) = commit(&shares[3], &ceremony);
     forged.holder = name("bob");
@@ -477,7 +475,10 @@ fn recovers_from_forged_commitment() {
         panic!("expected round two after all holders committed");
     };
     let sign = |pending: Box<crate::approver::PendingApproval>, round_two: &RoundTwo| {
-        pending.sign(round_two).map_err(|(_, error)| error)
+        pending
+            .sign(round_two)
+            .map(|signed| signed.response)
+            .map_err(|(_, error)| error)
     };
     // A forged signature must fail as `InvalidShare`. `ConflictingResponse` would prompt the
     // requester to restart the ceremony.
@@ -523,8 +524,8 @@ fn round_two_signs_only_the_approved_request() {
     )
     .unwrap()
     {
-        Approval::Committed(pending, commitment) => (*pending, commitment),
-        Approval::Signed(_) => panic!("signed although the quorum needs two more holders"),
+        Progress::Committed(pending, commitment) => (*pending, commitment),
+        Progress::Signed(_) => panic!("signed although the quorum needs two more holders"),
     };
 
     let (mut bob, bob_response) = commit(&shares[1]);
@@ -536,7 +537,7 @@ fn round_two_signs_only_the_approved_request() {
         panic!("expected round two after both holders committed");
     };
 
-    let id = |index: usize| *shares[index].key().identifier();
+    let id = |index: usize| *key_package(&shares[index]).identifier();
     let altered = |change: &dyn Fn(&mut RoundTwo)| {
         let mut round_two = genuine.clone();
         change(&mut round_two);
@@ -557,7 +558,9 @@ fn round_two_signs_only_the_approved_request() {
         (
             "one more than a quorum",
             altered(&|message| {
-                message.signers.insert(id(0), carol_response.commitments);
+                message
+                    .signers
+                    .insert(id(0), carol_response.commitments.unwrap());
             }),
         ),
         (
@@ -569,7 +572,9 @@ fn round_two_signs_only_the_approved_request() {
         (
             "an earlier commitment",
             altered(&|message| {
-                message.signers.insert(id(1), earlier_response.commitments);
+                message
+                    .signers
+                    .insert(id(1), earlier_response.commitments.unwrap());
             }),
         ),
     ] {

@@ -75,15 +75,15 @@ fn stored_kits_keep_their_hashes() {
 fn first_release_files_still_issue_certificate() {
     let [alice, bob] = [ALICE, BOB].map(decrypt_share);
     let kit = alice.kit().clone();
-    assert_eq!(kit.certificate_pem(), CA_CERTIFICATE);
+    assert_eq!(kit.certificate_pem().unwrap(), CA_CERTIFICATE);
     let request: Request = read(REQUEST).unwrap();
     // Every release must sign identical bytes.
     let message = request.message(&kit).unwrap();
     assert_eq!(data_encoding::HEXLOWER.encode(&message), TBS_LEAF.trim());
     let bobs_response = approve_and_sign(&bob, &request);
-    let id = *bob.key().identifier();
+    let id = *key_package(&bob).identifier();
     let mut signers = request.terms().signers.clone();
-    signers.insert(id, bobs_response.commitments);
+    signers.insert(id, bobs_response.commitments.unwrap());
     verify_share(&kit, &signers, id, &bobs_response.share.unwrap(), &message).unwrap();
     let mut ceremony = begin_ceremony(&kit, &[alice]);
     ceremony
@@ -124,9 +124,9 @@ fn first_release_files_work_with_each_key_type() {
         (&bob, bobs_response),
         (&carol, approve_and_sign(&carol, &request)),
     ] {
-        let id = *share.key().identifier();
+        let id = *key_package(share).identifier();
         let mut signers = request.terms().signers.clone();
-        signers.insert(id, holder_response.commitments);
+        signers.insert(id, holder_response.commitments.unwrap());
         verify_share(
             share.kit(),
             &signers,
@@ -175,7 +175,7 @@ fn reencode<T: for<'a> Decode<'a> + Encode>(value: &OctetString) -> OctetString 
 fn encoding_is_stable_across_library_versions() {
     let (kit, _) = generate_kit(2);
     let leaf = begin_ceremony(&kit, &[]).request().message(&kit).unwrap();
-    let ca_parts = Vec::<Any>::from_der(kit.certificate()).unwrap();
+    let ca_parts = Vec::<Any>::from_der(kit.certificate().unwrap()).unwrap();
     let ca = ca_parts[0].to_der().unwrap();
     for tbs in [leaf, ca] {
         let mut parsed = TbsCertificate::from_der(&tbs).unwrap();

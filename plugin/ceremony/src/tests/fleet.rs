@@ -18,7 +18,7 @@ fn fleet_spec() -> KitSpec {
 }
 
 pub(super) fn generate_fleet_kit() -> (Kit, Vec<Share>) {
-    generate(fleet_spec(), &mut OsRng).unwrap()
+    generate(fleet_spec(), KitAlgorithm::Ed25519, &mut OsRng).unwrap()
 }
 
 fn issuers(urls: &[&str]) -> Result<Issuers, IssuersError> {
@@ -26,7 +26,7 @@ fn issuers(urls: &[&str]) -> Result<Issuers, IssuersError> {
 }
 
 pub(super) fn grant(kit: &Kit, shares: &[Share], urls: &[&str]) -> Grant {
-    let kind = certificate_request("IdP down", 3600);
+    let kind = certificate_request(kit, 3600);
     let ceremony = Ceremony::begin(
         kit,
         name("alice"),

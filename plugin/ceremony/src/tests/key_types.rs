@@ -16,7 +16,7 @@ fn assert_round_trip(public_keys: &[&str], private_key: &str) {
     let spec = spec(2, &[("alice", public_keys), ("bob", &[SSH_KEY])]);
     assert_eq!(check_key_mix(&spec.holders[0].lock, &prompter), Ok(()));
 
-    let (_, shares) = generate(spec, &mut OsRng).unwrap();
+    let (_, shares) = generate(spec, KitAlgorithm::Ed25519, &mut OsRng).unwrap();
     let file = shares[0].encrypt(&prompter).unwrap();
 
     let identities = read_identities("key", private_key.as_bytes(), &prompter).unwrap();

@@ -4,7 +4,8 @@
 use std::str::FromStr as _;
 use std::time::Duration;
 
-use gatepass_break_glass::certificate::{LeafError, assemble};
+use gatepass_break_glass::certificate::LeafError;
+use gatepass_break_glass::certificate::signed::assemble;
 use gatepass_break_glass::kit::signature_bytes;
 use x509_cert_before::der::asn1::UtcTime;
 use x509_cert_before::der::{Decode as _, DecodePem as _, Encode as _};
@@ -12,7 +13,7 @@ use x509_cert_before::name::Name as Subject;
 use x509_cert_before::{Certificate, TbsCertificate};
 
 use super::*;
-use crate::keygen::sign_with_keys;
+use crate::scheme::frost::keygen::sign_with_keys;
 
 struct Fixture {
     kit: Kit,
@@ -48,12 +49,9 @@ impl Fixture {
         let mut tbs = self.certificate.tbs_certificate.clone();
         modify(&mut tbs);
         let tbs = tbs.to_der().unwrap();
-        let keys: Vec<_> = self
-            .shares
-            .iter()
-            .map(|share| share.key().clone())
-            .collect();
-        let signature = sign_with_keys(&keys, &self.kit.payload().keys, &tbs, &mut OsRng).unwrap();
+        let keys: Vec<_> = self.shares.iter().map(key_package).collect();
+        let signature =
+            sign_with_keys(&keys, self.kit.shared_keys().unwrap(), &tbs, &mut OsRng).unwrap();
         let der = assemble(&tbs, &signature_bytes(&signature)).unwrap();
         self.kit.verify_leaf(&der, ISSUER).map(drop)
     }
@@ -140,11 +138,13 @@ fn refuses_any_other_lifetime() {
 #[test]
 fn refuses_other_extensions() {
     let fixture = Fixture::new();
-    let ca = Certificate::from_der(fixture.kit.certificate()).unwrap();
+    let ca = Certificate::from_der(fixture.kit.certificate().unwrap()).unwrap();
     let result = fixture.verify_modified(|tbs| tbs.extensions = ca.tbs_certificate.extensions);
     assert_eq!(result, Err(LeafError::UnexpectedContent));
     assert_eq!(
-        fixture.kit.verify_leaf(fixture.kit.certificate(), ISSUER),
+        fixture
+            .kit
+            .verify_leaf(fixture.kit.certificate().unwrap(), ISSUER),
         Err(LeafError::UnexpectedContent)
     );
 }

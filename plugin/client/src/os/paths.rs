@@ -50,7 +50,7 @@ impl Paths {
         &self.state
     }
 
-    /// The directory for break-glass kits, the public files that describe emergency CAs.
+    /// The directory for break-glass kits.
     pub fn kit_dir(&self) -> PathBuf {
         self.config.join("break-glass")
     }

@@ -4,9 +4,9 @@ use std::io::Write;
 
 use gatepass_break_glass::event::Event;
 use gatepass_break_glass::kit::Kit;
-use gatepass_break_glass::request::{Request, RequestError, Signers, format_time};
+use gatepass_break_glass::request::{Request, RequestError, format_time};
 use gatepass_ceremony::approver::{
-    Approval, HolderResponse, PendingApproval, RoundTwo, approve_request,
+    PendingApproval, Progress, RoundTwo, SignedResponse, approve_request,
 };
 use rand_core::OsRng;
 use time::Duration;
@@ -52,22 +52,11 @@ pub(super) fn approve(
     }
 
     let banner = drill_banner(&request);
-    let (response, signers) = match approve_request(share, request.clone(), &mut OsRng)? {
-        Approval::Signed(response) => {
-            let own_commitments = kit
-                .identifier(&response.holder)
-                .map(|id| (id, response.commitments));
-            let signers = request
-                .terms()
-                .signers
-                .clone()
-                .into_iter()
-                .chain(own_commitments);
-            (response, signers.collect())
-        }
-        Approval::Committed(pending, first_response) => {
+    let signed = match approve_request(share, request.clone(), &mut OsRng)? {
+        Progress::Signed(signed) => *signed,
+        Progress::Committed(pending, first_response) => {
             terminal.say(&format!("\n{banner}Send this message to {requester}:\n"));
-            print_message(&first_response, out)?;
+            print_message(&*first_response, out)?;
             terminal.say(&format!(
                 "\n{banner}More than one remote holder is needed, so there is a second round. Keep \
                  this command running, and paste the next message from {requester}."
@@ -75,20 +64,12 @@ pub(super) fn approve(
             sign_round_two(*pending, &request, ctx)?
         }
     };
-
-    if let Some(share) = response.share {
-        ctx.log_event(Event::Signed {
-            request: request.clone(),
-            holder: response.holder.clone(),
-            signers,
-            share,
-        });
-    }
+    ctx.log_event(signed.event);
 
     terminal.say(&format!(
         "\n{banner}Send this message to {requester} to finish:\n"
     ));
-    print_message(&response, out)
+    print_message(&signed.response, out)
 }
 
 /// Returns the share given on the command line, or else all shares used on this machine before,
@@ -224,11 +205,11 @@ fn sign_round_two(
     mut pending: PendingApproval,
     request: &Request,
     ctx: &BreakGlassContext<'_>,
-) -> Result<(HolderResponse, Signers), BreakGlassError> {
+) -> Result<SignedResponse, BreakGlassError> {
     loop {
         let round_two: RoundTwo = ctx.terminal.read_message()?;
         match pending.sign(&round_two) {
-            Ok(response) => return Ok((response, round_two.signers)),
+            Ok(signed) => return Ok(signed),
             Err((unchanged, refusal)) => {
                 pending = unchanged;
                 ctx.log_event(Event::Refused(format!(

@@ -1,5 +1,6 @@
 //! `init`: creates a kit and its share files from the command line and a kubeconfig context.
 
+mod algorithm;
 mod instructions;
 
 use std::fs;
@@ -7,7 +8,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use gatepass_break_glass::event::Event;
-use gatepass_break_glass::kit::{Holder, Kit, Server};
+use gatepass_break_glass::kit::{Holder, Kit, KitAlgorithm, Server};
 use gatepass_break_glass::name::Name;
 use gatepass_break_glass::request::format_time;
 use gatepass_ceremony::encryption::{Prompter, check_key_mix, parse_recipients};
@@ -39,6 +40,12 @@ pub(super) fn init(args: &InitArgs, ctx: &BreakGlassContext<'_>) -> Result<(), B
     spec.check()?;
     let previous_kits = previous_kits(&kits, &spec, args.rotate)?;
 
+    let is_trusted_issuer = |server: &Server| trusted_issuer(&server.url, ctx).is_some();
+    let is_for_gateway = gateway_url.is_some()
+        || spec.server.as_ref().is_some_and(is_trusted_issuer)
+        || algorithm::had_gateway_kit(&spec, &previous_kits);
+    let algorithm = algorithm::choose(args, &spec, is_for_gateway, &previous_kits)?;
+
     let prompter = Arc::clone(terminal) as Arc<dyn Prompter>;
     for Holder { name, lock } in &spec.holders {
         check_key_mix(lock, &prompter).map_err(|source| BreakGlassError::Holder {
@@ -47,6 +54,9 @@ pub(super) fn init(args: &InitArgs, ctx: &BreakGlassContext<'_>) -> Result<(), B
         })?;
     }
 
+    if args.algorithm.is_none() && algorithm == KitAlgorithm::Ed25519 {
+        terminal.say(algorithm::ED25519_NOTE);
+    }
     terminal.say(
         "An attacker could have sent you a key in a holder's name. Call each holder and compare \
          the keys. To get the fingerprint of an SSH key, run `ssh-keygen -lf FILE.pub`. For any \
@@ -66,7 +76,7 @@ pub(super) fn init(args: &InitArgs, ctx: &BreakGlassContext<'_>) -> Result<(), B
         }
     }
 
-    let (kit, shares) = generate(spec, &mut OsRng)?;
+    let (kit, shares) = generate(spec, algorithm, &mut OsRng)?;
     // Encrypt all shares before writing any file, so that an interrupted `init` leaves nothing
     // behind.
     let mut files = vec![(args.out.join(file_name(&kit, "kit")), kit.file_contents())];
@@ -86,8 +96,6 @@ pub(super) fn init(args: &InitArgs, ctx: &BreakGlassContext<'_>) -> Result<(), B
         cluster: kit.payload().cluster.clone(),
     });
 
-    let is_trusted_issuer = |server: &Server| trusted_issuer(&server.url, ctx).is_some();
-    let is_for_gateway = gateway_url.is_some() || kit.server().is_some_and(is_trusted_issuer);
     terminal.say(&next_steps(&kit, is_for_gateway, &files));
     if let Some(server) = kit.server()
         && server.issuer.is_none()

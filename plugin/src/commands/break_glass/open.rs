@@ -75,7 +75,7 @@ pub(super) fn open(
 
     let previous_sessions = confirm_replacement(&kit, &issuers, ctx)?;
 
-    let key = CredentialKey::generate()?;
+    let key = CredentialKey::generate_for(kit.algorithm().requester_key())?;
     let kind = RequestKind::Certificate {
         reason,
         seconds,
@@ -349,7 +349,7 @@ fn run_ceremony(
     let request = ceremony.request().clone();
     let banner = drill_banner(&request);
     ctx.log_event(Event::Asked(request.clone()));
-    if request.terms().signers.len() < kit.threshold() {
+    if ceremony.needs_remote_holders() {
         terminal.say(&format!(
             "\n{banner}Send this message to the other holders through any chat. Each of them runs: \
              kubectl gatepass break-glass approve\n"
@@ -366,8 +366,8 @@ fn run_ceremony(
             NextStep::Finish => break,
             NextStep::Send(round_two) => {
                 terminal.say(&format!(
-                    "\n{banner}Enough holders have approved. Send this message to the holders who \
-                     responded:\n"
+                    "\n{banner}Round 1 of 2 is done. Send this message to the holders who \
+                     responded. Each of them pastes it and responds again:\n"
                 ));
                 print_message(&round_two, out)?;
             }
@@ -422,7 +422,8 @@ fn collect_local_shares(
             None if !should_prompt => break,
             None => match terminal.prompt_path(&format!(
                 "Approvals so far: {} of {}.\n\
-                 Share file of a holder who is at this machine (press Enter if there are no more):",
+                 Share file of a holder who is at this machine\n\
+                 (if there are no more, press Enter to print the request):",
                 shares.len(),
                 kit.threshold()
             ))? {
@@ -487,7 +488,7 @@ fn read_response(
              the second round, all other holders must run `approve` again.)"
         )),
         Err(CeremonyError::NotNeeded(holder)) => Some(format!(
-            "Enough holders have already approved, so {holder} is not needed. If one of them has \
+            "Enough holders have already responded, so {holder} is not needed. If one of them has \
              stopped responding, you can start over. All other holders must then run `approve` \
              again. Start over with {holder}?"
         )),

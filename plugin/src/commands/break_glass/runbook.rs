@@ -1,6 +1,5 @@
 //! The printable runbook: what to do in an emergency, and where to find everything.
 
-use aws_lc_rs::digest::{SHA256, digest};
 use gatepass_break_glass::kit::Kit;
 use gatepass_break_glass::request::format_time;
 use gatepass_client::text::escape::Escaped;
@@ -77,8 +76,7 @@ pub(super) fn render(kit: &Kit, now: OffsetDateTime) -> String {
     )
 }
 
-/// The SHA-256 fingerprint of the CA certificate, as printed by `openssl x509 -fingerprint -sha256`
-/// but without colons.
+/// In the form of `openssl x509 -fingerprint -sha256`, but without colons.
 pub(super) fn fingerprint(kit: &Kit) -> String {
-    data_encoding::HEXUPPER.encode(digest(&SHA256, kit.certificate()).as_ref())
+    kit.fingerprint().to_string().to_uppercase()
 }

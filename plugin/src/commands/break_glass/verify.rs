@@ -17,6 +17,10 @@ const FLEET_CA_QUESTION: &str = "This kit is for a fleet, and API servers reject
     Adding its CA to an API server would only let a quorum with a modified program act as any user \
     there. Print the CA certificate anyway?";
 
+const NO_CA: &str = "this kit is only for gateways: its holders sign separately, so it has no CA \
+    certificate, and no API server can trust it. To create a kit for an API server, see \
+    docs/break-glass.md#cover-an-outage-of-the-issuer";
+
 const SHARE_NOTE: &str = "\nThe encrypted share is well-formed. Only a drill proves that it is \
     unchanged and that your key decrypts it.\n";
 
@@ -34,6 +38,9 @@ pub(super) fn verify(
     let text = if args.print {
         runbook::render(&kit, ctx.clock.now())
     } else if args.ca {
+        let certificate = kit
+            .certificate_pem()
+            .ok_or_else(|| BreakGlassError::Usage(NO_CA.into()))?;
         if kit.payload().fleet && !ctx.terminal.prompt_yes_no(FLEET_CA_QUESTION)? {
             return Err(BreakGlassError::Declined);
         }
@@ -45,7 +52,7 @@ pub(super) fn verify(
                 Name::join(kit.holders().map(|(_, name)| name))
             ));
         }
-        kit.certificate_pem()
+        certificate
     } else if args.kubeconfig {
         kubeconfig_entry::to_yaml(&kit)?
     } else if is_share {
@@ -84,7 +91,7 @@ fn describe(kit: &Kit) -> String {
 
     let mut lines = vec![
         format!(
-            "The kit's signature is valid, but anyone can create a kit. To confirm that it is the \
+            "The kit is valid, but anyone can create a kit. To confirm that it is the \
              right one, compare these words with a holder:\n\n    {}\n",
             kit.words()
         ),
@@ -95,6 +102,7 @@ fn describe(kit: &Kit) -> String {
             kit.ca_id(),
             format_time(kit.validity().end)
         ),
+        format!("  algorithm     {}", kit.algorithm()),
         format!("  SHA-256       {}", runbook::fingerprint(kit)),
         format!(
             "  quorum        {} of {} holders:",

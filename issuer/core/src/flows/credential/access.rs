@@ -194,13 +194,17 @@ impl Cluster {
 }
 
 impl GatewayCredential {
+    /// A revocation of any of these credential IDs applies.
+    pub fn ids(&self) -> impl Iterator<Item = &String> {
+        std::iter::once(&self.credential_id).chain(&self.alternate_id)
+    }
+
     pub(crate) fn check_revocations(
         &self,
         view: &RevocationView,
         now: Timestamp,
     ) -> Result<(), AccessDenied> {
-        let mut ids = std::iter::once(&self.credential_id).chain(&self.alternate_id);
-        let denial_by_id = ids.find_map(|id| view.denies_credential(id, now));
+        let denial_by_id = self.ids().find_map(|id| view.denies_credential(id, now));
 
         match &self.origin {
             Origin::Login(login) => self.check_login_revocations(login, denial_by_id, view, now),

@@ -1,17 +1,18 @@
 //! Break-glass certificates at the gateway.
 //!
-//! A kit is the public file that describes a break-glass CA. That CA is trusted less than a client
-//! CA: [`Kit::verify_leaf`] accepts only a `break-glass:` username, the break-glass group and a
+//! A kit is the file with the public keys of a quorum. It is trusted less than a client CA:
+//! [`Kit::verify_leaf`] accepts only a `break-glass:` username, the break-glass group and a
 //! validity of at most an hour. Verification does not depend on an identity provider or on the
 //! issuer's own keys.
 
-use gatepass_break_glass::certificate::{GROUP, LeafError, USER_PREFIX, VerifiedLeaf};
+use gatepass_break_glass::certificate::{
+    GROUP, Leaf, LeafError, USER_PREFIX, credential_id, id_of_bytes,
+};
 use gatepass_break_glass::event::Event;
 use gatepass_break_glass::kit::{Hash, Kit};
 use gatepass_break_glass::name::{Name, Reason};
 use gatepass_break_glass::request::RequestKind;
 
-use super::certificate::credential_id;
 use super::{GatewayCredential, Identity, Origin, ProofKind};
 use crate::cluster::Cluster;
 use crate::timestamp::Timestamp;
@@ -62,14 +63,14 @@ pub struct Evidence {
 pub enum EvidenceError {
     #[error("only a break-glass certificate can submit evidence")]
     NotBreakGlass,
-    #[error("the body is not a `granted` event with valid signatures of this kit's holders")]
+    #[error("the body is not a grant's log event with valid signatures of this kit's holders")]
     Invalid,
     #[error("the evidence is not for the certificate that the client presented")]
     OtherCertificate,
 }
 
 impl Cluster {
-    /// Verifies the ceremony's `granted` log event (JSON) for the certificate that the client
+    /// Verifies the log event (JSON) of a grant for the certificate that the client
     /// authenticated with.
     pub fn verify_evidence(
         &self,
@@ -89,7 +90,7 @@ impl Cluster {
             return Err(EvidenceError::OtherCertificate);
         };
         let certificate = grant.certificate.ok_or(EvidenceError::OtherCertificate)?;
-        if certificate.credential_id != credential.credential_id {
+        if credential.alternate_id != Some(id_of_bytes(&certificate.der)) {
             return Err(EvidenceError::OtherCertificate);
         }
 
@@ -109,11 +110,9 @@ impl Cluster {
         for kit in &self.break_glass {
             match kit.verify_leaf(der, &self.url) {
                 Ok(leaf) => return Ok(GatewayCredential::for_emergency(kit, &leaf, der)),
-                // Another kit's CA may have signed it.
+                // It may belong to another kit.
                 Err(LeafError::Signature) => {}
-                Err(error @ (LeafError::UnexpectedContent | LeafError::OtherIssuers)) => {
-                    return Err(BreakGlassError::Invalid(error));
-                }
+                Err(error) => return Err(BreakGlassError::Invalid(error)),
             }
         }
 
@@ -122,7 +121,7 @@ impl Cluster {
 }
 
 impl GatewayCredential {
-    fn for_emergency(kit: &Kit, leaf: &VerifiedLeaf, der: &[u8]) -> Self {
+    fn for_emergency(kit: &Kit, leaf: &Leaf, der: &[u8]) -> Self {
         let not_after = leaf.not_after.min(kit.validity().end);
 
         Self {
@@ -138,7 +137,7 @@ impl GatewayCredential {
                 not_after: Timestamp::from_unix(not_after.unix_timestamp()),
             }),
             credential_id: credential_id(der),
-            alternate_id: None,
+            alternate_id: Some(id_of_bytes(der)),
             key: key_id(&leaf.key),
         }
     }
@@ -178,18 +177,18 @@ impl EmergencySession {
 mod tests {
     use fakes::quorum::Quorum;
     use gatepass_break_glass::grant::Grant;
+    use gatepass_break_glass::kit::KitAlgorithm;
     use serde_json::{Value, json};
-    use x509_parser::pem::parse_x509_pem;
 
     use super::super::CredentialError;
-    use super::super::tests::fixture;
+    use super::super::tests::{NOW, fixture, revoking};
     use super::*;
 
     const NOT_AFTER: Timestamp = Timestamp::from_unix(1_790_003_000);
     const URL: &str = "https://eu.test";
 
     fn grant(quorum: &Quorum, issuer: &str) -> Grant {
-        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
+        let key = quorum.requester_key();
         quorum.grant(key.public_key_raw(), NOT_AFTER.to_unix(), &[issuer.into()])
     }
 
@@ -205,9 +204,107 @@ mod tests {
         cluster: &Cluster,
         grant: &Grant,
     ) -> Result<GatewayCredential, CredentialError> {
-        let (_, certificate) =
-            parse_x509_pem(grant.certificate.as_ref().unwrap().pem.as_bytes()).unwrap();
-        cluster.authenticate_certificate(&certificate.contents)
+        cluster.authenticate_certificate(&grant.certificate.as_ref().unwrap().der)
+    }
+
+    fn p384_quorum() -> Quorum {
+        Quorum::generate(None, KitAlgorithm::EcdsaP384)
+    }
+
+    #[test]
+    fn two_kits_of_any_algorithms_work_in_either_order() {
+        let quorums = [
+            p384_quorum(),
+            Quorum::for_fleet(),
+            p384_quorum(),
+            Quorum::for_fleet(),
+        ];
+        let cluster = Cluster {
+            break_glass: quorums.iter().map(|quorum| quorum.kit.clone()).collect(),
+            ..cluster_trusting(&quorums[0])
+        };
+
+        for quorum in &quorums {
+            assert!(authenticate(&cluster, &grant(quorum, URL)).is_ok());
+        }
+        assert_eq!(
+            authenticate(&cluster, &grant(&p384_quorum(), URL)).err(),
+            Some(BreakGlassError::UnknownKit.into())
+        );
+    }
+
+    #[test]
+    fn session_ends_when_its_kit_expires() {
+        let quorum = p384_quorum();
+        let end = quorum.kit.validity().end.unix_timestamp();
+        let grant = quorum.grant(
+            quorum.requester_key().public_key_raw(),
+            end + 60,
+            &[URL.into()],
+        );
+
+        let credential = authenticate(&cluster_trusting(&quorum), &grant).unwrap();
+
+        let Origin::Emergency(session) = credential.origin else {
+            panic!("expected an emergency session");
+        };
+        let check_at = |time| session.check_validity(Timestamp::from_unix(time));
+        assert_eq!(check_at(end - 1), Ok(()));
+        assert_eq!(check_at(end), Err(BreakGlassError::Expired));
+    }
+
+    fn is_revoked_by(id: &str, credential: &GatewayCredential) -> bool {
+        let view = revoking(id);
+        credential.check_revocations(&view, NOW).is_err()
+    }
+
+    #[test]
+    fn either_id_revokes_an_approved_certificate() {
+        let quorum = p384_quorum();
+        let [own, other] = [(); 2].map(|()| grant(&quorum, URL));
+        let credential = authenticate(&cluster_trusting(&quorum), &own).unwrap();
+
+        for (grant, is_own) in [(own, true), (other, false)] {
+            let request_id = format!("X509SHA256={}", grant.request.hash());
+            let bytes_id = id_of_bytes(&grant.certificate.unwrap().der);
+            assert_eq!(is_revoked_by(&request_id, &credential), is_own);
+            assert_eq!(is_revoked_by(&bytes_id, &credential), is_own);
+        }
+    }
+
+    /// Two grants of one request, with different signatures.
+    fn grant_twice(quorum: &Quorum) -> [Grant; 2] {
+        let key = quorum.requester_key();
+        [(); 2].map(|()| quorum.grant(key.public_key_raw(), NOT_AFTER.to_unix(), &[URL.into()]))
+    }
+
+    #[test]
+    fn new_approvals_do_not_revive_a_revoked_request() {
+        let quorum = p384_quorum();
+        let cluster = cluster_trusting(&quorum);
+
+        let [first, second] =
+            grant_twice(&quorum).map(|grant| authenticate(&cluster, &grant).unwrap());
+
+        assert_ne!(first, second);
+        assert!(is_revoked_by(&first.credential_id, &second));
+    }
+
+    #[test]
+    fn evidence_must_have_the_certificates_own_approvals() {
+        let quorum = p384_quorum();
+        let cluster = cluster_trusting(&quorum);
+        let [own, other] = grant_twice(&quorum);
+        let credential = authenticate(&cluster, &own).unwrap();
+        let verify = |grant: &Grant| {
+            cluster.verify_evidence(
+                &credential,
+                json!(Event::from(grant)).to_string().as_bytes(),
+            )
+        };
+
+        assert_eq!(verify(&own).unwrap().holders, own.holders);
+        assert_eq!(verify(&other), Err(EvidenceError::OtherCertificate));
     }
 
     #[test]

@@ -3,12 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use aws_lc_rs::digest::{SHA256, digest};
-use data_encoding::HEXLOWER;
 use gatepass_algorithm::KeyAlgorithm;
-use gatepass_api::revocation::CREDENTIAL_ID_PREFIX;
 use gatepass_api::{GROUP_PREFIX, Marker};
-use gatepass_break_glass::certificate::USER_PREFIX;
+use gatepass_break_glass::certificate::{USER_PREFIX, id_of_bytes};
 use serde::{Deserialize, Serialize};
 use x509_cert::der::asn1::{BitString, Utf8StringRef};
 use x509_cert::der::oid::ObjectIdentifier;
@@ -76,8 +73,8 @@ pub struct CredentialIds {
 impl CredentialIds {
     pub fn new(der: &[u8]) -> Self {
         Self {
-            id: credential_id(der),
-            alternate: with_negated_signature(der).map(|der| credential_id(&der)),
+            id: id_of_bytes(der),
+            alternate: with_negated_signature(der).map(|der| id_of_bytes(&der)),
         }
     }
 }
@@ -275,11 +272,6 @@ fn is_canonical(der: &[u8]) -> bool {
         parsed.signature_algorithm() == parsed.tbs_certificate().signature()
             && !parsed.signature().has_unused_bits()
     })
-}
-
-pub(super) fn credential_id(der: &[u8]) -> String {
-    let hash = HEXLOWER.encode(digest(&SHA256, der).as_ref());
-    format!("{CREDENTIAL_ID_PREFIX}{hash}")
 }
 
 /// Returns the certificate with its ECDSA signature (r, s) replaced by (r, -s), which is equally

@@ -16,7 +16,7 @@ use crate::cluster::{Lifetimes, TrustedKeys};
 use crate::policy::revocation::{RevocationView, ValidRevocation};
 use crate::token::marker::{MarkerKey, MarkerKeys};
 
-const NOW: Timestamp = Timestamp::from_unix(1_790_000_000);
+pub(super) const NOW: Timestamp = Timestamp::from_unix(1_790_000_000);
 const SESSION: &str = "wgpt3ylysjjcwdof44ls52t7nq-nhrfgzxfee7glty55p4hlz7qhi";
 
 /// A CA, and the cluster whose gateway tokens it signs.
@@ -66,6 +66,17 @@ fn fixture_with(algorithm: &'static rcgen::SignatureAlgorithm) -> Fixture {
         ca: Issuer::new(params, key),
         cluster,
     }
+}
+
+/// A view in which this credential ID is revoked.
+pub(super) fn revoking(id: &str) -> RevocationView {
+    let spec = json!({"target": {"credentialId": id}});
+    let spec = serde_json::from_value(spec).expect("a revocation");
+    let revocation = ValidRevocation::new(&spec, Some(NOW)).expect("a valid revocation");
+
+    let mut view = RevocationView::default();
+    view.insert("stolen", &revocation);
+    view
 }
 
 /// A gateway token for alice, signed by the CA of `signer`, with a session marker for
@@ -335,13 +346,7 @@ fn assert_revocation_matches_both_forms(local: &Fixture) {
     });
     assert_ne!(forms[0][0].credential_id, forms[1][0].credential_id);
     for [revoked, _] in &forms {
-        let spec = json!({"target": {"credentialId": revoked.credential_id}});
-        let spec = serde_json::from_value(spec).expect("a revocation");
-        let mut view = RevocationView::default();
-        view.insert(
-            "stolen",
-            &ValidRevocation::new(&spec, Some(NOW)).expect("a valid revocation"),
-        );
+        let view = revoking(&revoked.credential_id);
         for credential in forms.as_flattened() {
             let result = credential.check_revocations(&view, NOW);
             assert!(

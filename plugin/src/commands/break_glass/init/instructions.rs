@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use gatepass_break_glass::kit::{Kit, Server};
+use gatepass_break_glass::kit::{Kit, KitAlgorithm, Server};
 use gatepass_client::config::trusted_issuers::TrustedIssuer;
 use gatepass_client::text::escape::{self, Escaped, argument};
 
@@ -22,6 +22,14 @@ pub(super) fn next_steps(kit: &Kit, is_for_gateway: bool, files: &[(PathBuf, Str
          provider is down.",
         share_paths.join("\n")
     )];
+
+    if kit.algorithm() == KitAlgorithm::EcdsaP384 {
+        steps.push(
+            "make sure that all replicas, holders and requesters have Gatepass 0.5.0 or later. An \
+             older issuer does not start with this kit"
+                .into(),
+        );
+    }
 
     let issuer = kit.server().and_then(|server| server.issuer.as_ref());
     let add_kit = match issuer {
@@ -64,8 +72,8 @@ pub(super) fn next_steps(kit: &Kit, is_for_gateway: bool, files: &[(PathBuf, Str
                  --print"
         ),
         format!(
-            "send the kit, which is not secret, to everyone who may need emergency access. They \
-             store it with: kubectl gatepass break-glass verify {} --keep",
+            "send the kit only to those who may need emergency access. They store it \
+             with: kubectl gatepass break-glass verify {} --keep",
             file_name(kit, "kit")
         ),
     ]);
