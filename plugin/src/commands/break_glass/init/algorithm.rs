@@ -32,7 +32,8 @@ pub(super) fn choose(
             "only gateways accept a kit with --algorithm ecdsa-p384, and {url} is not known to be \
              one. For an API server, as in direct mode, omit --algorithm. For a gateway, use the \
              context that `kubectl gatepass setup` wrote, or pass the gateway's URL as both \
-             --server and --issuer",
+             --server and --issuer. For a second load balancer, see \
+             docs/exposing-the-gateway.md#break-glass",
             url = Escaped(&server.url)
         ))),
         (Some(algorithm), _) => Ok(algorithm),
