@@ -89,7 +89,7 @@ pub fn connection_flags(connection: &ConnectionArgs) -> String {
 /// Adds the user's `--kubeconfig` to the commands in a hint, which would otherwise act on another
 /// kubeconfig. Most hints come from code that knows nothing of the command line.
 pub fn repeat_kubeconfig(hint: String, env: &Environment) -> String {
-    const COMMANDS: [&str; 10] = [
+    const COMMANDS: [&str; 9] = [
         "kubectl gatepass doctor",
         "kubectl gatepass lend",
         "kubectl gatepass login",
@@ -99,8 +99,6 @@ pub fn repeat_kubeconfig(hint: String, env: &Environment) -> String {
         "kubectl gatepass sudo",
         "kubectl config get-contexts",
         " auth whoami",
-        // The colon excludes the program of `lend` or `sudo`, which gets its own kubeconfig.
-        ": kubectl get pods",
     ];
 
     let flag = CommandLine(String::new()).option("kubeconfig", env.kubeconfig_flag.as_ref());

@@ -119,6 +119,10 @@ fn terminal_gets_summaries_that_a_pipe_does_not() {
         &shown("kubectl-gatepass status"),
         "not logged in to https://",
     );
+    assert_contains(
+        &shown(&format!("kubectl-gatepass status {admin} | cat")),
+        "kubectl get pods --kubeconfig=",
+    );
     assert_contains(&shown("kubectl get --raw /api"), "logged in as alice\n");
     assert_contains(
         &shown("kubectl-gatepass logout"),

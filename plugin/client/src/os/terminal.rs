@@ -17,7 +17,7 @@ use crate::os::platform::{
 use crate::text::escape;
 
 /// Tells our messages from those of kubectl.
-const MESSAGE_PREFIX: &str = "kubectl-gatepass: ";
+pub const MESSAGE_PREFIX: &str = "kubectl-gatepass: ";
 
 /// Shows messages and prompts to the user.
 pub trait Ui: Sync {

@@ -5,6 +5,7 @@ use std::iter::once;
 use gatepass_client::auth::credential::Credential;
 use gatepass_client::auth::groups;
 use gatepass_client::error::HINT_MARKER;
+use gatepass_client::os::terminal::MESSAGE_PREFIX;
 use gatepass_client::store::{Entry, Store};
 use gatepass_client::text::escape::{Escaped, argument};
 use gatepass_client::text::hints::SETUP_HINT;
@@ -343,7 +344,7 @@ fn describe_failure(context: &str, uses_gateway: bool, error: KubectlError) -> C
     let (message, hint) = match text.split_once(HINT_MARKER) {
         // Show the plugin's own hint. Require its name, because an error message from the API
         // server could imitate a hint.
-        Some((message, rest)) if text.starts_with("kubectl-gatepass: ") => {
+        Some((message, rest)) if text.starts_with(MESSAGE_PREFIX) => {
             (message, rest.lines().next().unwrap_or(hint))
         }
         _ => (text.as_str(), hint),

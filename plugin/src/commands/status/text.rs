@@ -13,7 +13,8 @@ use time::{Duration, OffsetDateTime};
 use super::{SessionRow, SessionState, StatusRow};
 use crate::break_glass::health::check_offline;
 use crate::break_glass::session::EmergencySession;
-use crate::command_line::repeat_kubeconfig;
+use crate::cli::ConnectionArgs;
+use crate::command_line::{connection_flags, repeat_kubeconfig};
 use crate::kubernetes::context::Contexts;
 use crate::output::in_words;
 
@@ -26,7 +27,7 @@ pub(super) fn print_rows(
     out: &mut impl Write,
 ) -> io::Result<()> {
     if rows.is_empty() && emergencies.is_empty() {
-        let text = describe_first_login(contexts);
+        let text = describe_first_login(contexts, env);
         return writeln!(out, "{}", repeat_kubeconfig(text, env));
     }
 
@@ -55,7 +56,7 @@ pub(super) fn print_rows(
 }
 
 /// At a terminal, names the cluster of the selected context, or else of the first that uses Gatepass.
-fn describe_first_login(contexts: &Contexts) -> String {
+fn describe_first_login(contexts: &Contexts, env: &Environment) -> String {
     let selected = contexts
         .targets()
         .find(|(name, _)| contexts.is_selected(name));
@@ -70,8 +71,9 @@ fn describe_first_login(contexts: &Contexts) -> String {
         );
     }
 
+    let flags = connection_flags(&ConnectionArgs::new(None, env.kubeconfig_flag.as_deref()));
     format!(
-        "You are not logged in. If your cluster is already set up, run: kubectl get pods\n\
+        "You are not logged in. If your cluster is already set up, run: kubectl get pods{flags}\n\
          Otherwise, {SETUP_HINT}"
     )
 }
