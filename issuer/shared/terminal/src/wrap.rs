@@ -12,9 +12,10 @@ impl Screen {
     }
 
     fn wrap_line(self, line: &str, indent: usize) -> String {
+        let are_backticks_paired = line.matches('`').count().is_multiple_of(2);
         let mut is_code = false;
         let words = line.split_inclusive(|character: char| {
-            is_code ^= character == '`';
+            is_code ^= are_backticks_paired && character == '`';
             character == ' ' && !is_code
         });
 
@@ -40,6 +41,12 @@ mod tests {
     fn wraps_by_display_width() {
         let wrapped = Screen::with_columns(9).wrap("  漢字 üü 漢字 ab", 4);
         assert_eq!(wrapped, "  漢字 üü\n    漢字\n    ab");
+    }
+
+    #[test]
+    fn wraps_after_a_stray_backtick() {
+        let wrapped = Screen::with_columns(5).wrap("can`t log in", 0);
+        assert_eq!(wrapped, "can`t\nlog\nin");
     }
 
     #[test]
