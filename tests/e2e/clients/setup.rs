@@ -386,7 +386,7 @@ fn doctor_names_the_command_that_forgets_a_removed_issuer() {
     let doctor = Terminal::start(alice.command("kubectl-gatepass").arg("doctor")).finish();
     assert_contains(
         &doctor.output,
-        &format!(": kubectl gatepass logout {url} --forget"),
+        &format!(": kubectl gatepass logout {url} --forget; otherwise"),
     );
     alice.gatepass(&["logout", url, "--forget"]).expect_ok();
 

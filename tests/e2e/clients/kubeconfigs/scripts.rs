@@ -82,7 +82,10 @@ fn doctor_does_not_draw_over_the_question_of_a_script() {
     // If kubectl is slow, a notice follows the question.
     let (_, rest) = output.split_once("Code: ").expect("the script asks");
     let (meanwhile, _) = rest.split_once("accepted").expect("the script ends");
-    assert!(!meanwhile.contains(['\r', '\x1b']), "{output}");
+    assert!(
+        ["", "Waiting for kubectl\n"].contains(&meanwhile),
+        "{output}"
+    );
 }
 
 #[test]
