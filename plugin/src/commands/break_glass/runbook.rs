@@ -53,7 +53,7 @@ pub(super) fn render(kit: &Kit, now: OffsetDateTime) -> String {
          AFTERWARDS, to see who signed:\n\x20  $ kubectl gatepass break-glass report\n\n\
          Location of kubectl-gatepass, the kit and the kubeconfig: ____________________\n\
          Server       {server}\nKit hash     {first_words}\n\x20            {last_words}\n\
-         CA, SHA-256  {fingerprint_start}\n\x20            {fingerprint_end}\n\
+         SHA-256      {fingerprint_start}\n\x20            {fingerprint_end}\n\
          Printed      {printed_at} UTC\n\
          {divider}\n",
         cluster = Escaped(&payload.cluster),
