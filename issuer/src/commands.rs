@@ -27,7 +27,7 @@ use check::CheckResult;
 use fleet_entry::FleetEntryError;
 use gatepass_core::timestamp::Timestamp;
 use gatepass_recordings::{Console, RecordingsCommand, RecordingsError};
-use gatepass_terminal::{Screen, Tone, wait};
+use gatepass_terminal::{Screen, Tone};
 use init::InitError;
 use tokio::runtime::Runtime;
 use tracing_subscriber::Layer as _;
@@ -186,7 +186,6 @@ fn online_results(
     config: &RuntimeConfig,
     clock: Clock,
 ) -> Result<Vec<CheckResult>, CommandError> {
-    wait::enable_notices();
     Ok(new_runtime()?.block_on(async {
         let mut results = check::online(configuration, config, clock).await;
         results.extend(rotate::check_online(&config.keys).await);

@@ -3,14 +3,17 @@
 use std::process::ExitCode;
 
 use clap::Parser;
-use gatepass_issuer::cli::Cli;
+use gatepass_issuer::cli::{Cli, Command};
 use gatepass_issuer::{clock, commands};
-use gatepass_terminal::{Screen, Tone};
+use gatepass_terminal::{Screen, Tone, wait};
 
 fn main() -> ExitCode {
     gatepass_nss::use_builtin_services();
     let cli = Cli::parse();
     gatepass_terminal::enable();
+    if !matches!(cli.command, Command::Serve { .. }) {
+        wait::enable_notices();
+    }
 
     match commands::run(cli, &clock::now) {
         Ok(()) => ExitCode::SUCCESS,

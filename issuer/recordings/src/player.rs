@@ -29,6 +29,7 @@ use export::{Exporter, raw_stream};
 use filter::Conditions;
 use gatepass_core::timestamp::Timestamp;
 use gatepass_escape::sanitize;
+use gatepass_terminal::wait::pause_notices;
 use playback::Playback;
 use search::{CHECKED_SEGMENTS, Search};
 use terminal::{RESET, Sanitizer};
@@ -225,6 +226,8 @@ async fn play(
     let details = summary::details(&playback.header);
     writeln!(console.err, "{details}")?;
 
+    // A notice would appear to be part of the recording.
+    let _pause = pause_notices();
     let mut sanitizer = Sanitizer::for_terminal();
     let mut last_pause_at = 0.0;
     let mut notes = TextLines::new();

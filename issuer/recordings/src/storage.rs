@@ -13,6 +13,7 @@ use std::time::Duration;
 use data_encoding::HEXLOWER;
 use futures_util::TryStreamExt as _;
 use gatepass_core::timestamp::Timestamp;
+use gatepass_terminal::wait::wait_for;
 use object_store::aws::AmazonS3Builder;
 use object_store::azure::MicrosoftAzureBuilder;
 use object_store::client::{HttpError, HttpErrorKind};
@@ -28,6 +29,8 @@ use url::Url;
 
 /// How long a write may take, including retries.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
+
+const WAIT_SUBJECT: &str = "the recording storage";
 /// The maximum number of concurrent writes to a directory. Each write occupies a thread until the
 /// file system responds, even after it has timed out. Without a limit, a hung mount would use up
 /// all blocking threads, which DNS lookups also need.
@@ -318,7 +321,7 @@ impl Storage {
     }
 
     pub async fn read(&self, id: &RecordingId, number: u32) -> Result<Vec<u8>, StorageError> {
-        let object = self.store.get(&id.segment_key(number)).await?;
+        let object = wait_for(WAIT_SUBJECT, self.store.get(&id.segment_key(number))).await?;
         if object.meta.size > MAX_SEGMENT_LEN {
             return Err(StorageError::TooLarge);
         }
@@ -327,7 +330,9 @@ impl Storage {
 
     /// Returns the start of each day that has recordings.
     pub(crate) async fn days(&self) -> Result<BTreeSet<Timestamp>, StorageError> {
-        let prefixes = self.store.list_with_delimiter(None).await?.common_prefixes;
+        let prefixes = wait_for(WAIT_SUBJECT, self.store.list_with_delimiter(None))
+            .await?
+            .common_prefixes;
         Ok(prefixes
             .iter()
             .filter_map(|day| Timestamp::parse_rfc3339(&format!("{day}T00:00:00Z")))
@@ -354,7 +359,7 @@ impl Storage {
     ) -> Result<BTreeMap<RecordingId, Segments>, StorageError> {
         let mut objects = self.store.list(Some(prefix));
         let mut recordings = BTreeMap::<_, Segments>::new();
-        while let Some(object) = objects.try_next().await? {
+        while let Some(object) = wait_for(WAIT_SUBJECT, objects.try_next()).await? {
             if let Some((id, number)) = parse_key(&object.location) {
                 let segments = recordings.entry(id).or_default();
                 segments.numbers.insert(number);

@@ -15,6 +15,7 @@ pub use cluster::ClusterError;
 use directory::{OutputDirectory, UNFINISHED_CONFIG};
 use gatepass_api::ApiServer;
 use gatepass_core::timestamp::Timestamp;
+use gatepass_terminal::wait::wait_for;
 use gatepass_text::Reader;
 
 use crate::ca::keys::{self, GenerateError, OutputFile};
@@ -86,12 +87,15 @@ pub fn init(options: &InitArgs, now: Timestamp) -> Result<String, InitError> {
         .enable_all()
         .build()
         .map_err(InitError::Runtime)?;
-    let mut cluster = runtime.block_on(Cluster::connect(admin_kubeconfig))?;
+    let mut cluster = runtime.block_on(wait_for(
+        "the API server",
+        Cluster::connect(admin_kubeconfig),
+    ))?;
     let setup_line = write_configuration(&mut directory, options, Some(&cluster), now)?;
 
     // The options and the directory have proved usable, so the cluster may now change.
     let result = runtime.block_on(async {
-        let prepared = cluster.prepare(options, now).await?;
+        let prepared = wait_for("the API server", cluster.prepare(options, now)).await?;
         directory.write(&cluster.issuer_kubeconfig(&prepared.token))?;
         directory.finish()?;
         Ok(prepared.admin_groups)

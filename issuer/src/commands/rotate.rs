@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use gatepass_core::policy::key_rotation::Step;
 use gatepass_core::timestamp::Timestamp;
+use gatepass_terminal::wait::wait_for;
 
 use super::check::CheckResult;
 use super::{CommandError, write_stdout};
@@ -25,9 +26,8 @@ pub(super) async fn rotate(args: &RotateArgs, now: Timestamp) -> Result<(), Comm
         .rotatable_keys()
         .map_err(RotationError::from)?;
     let installation = Installation::of_this_pod()?;
-    let new = installation
-        .start(args.emergency, args.algorithm, now)
-        .await?;
+    let start = installation.start(args.emergency, args.algorithm, now);
+    let new = wait_for("the API server", start).await?;
     if args.emergency {
         write_stdout(EMERGENCY_NOTICE.as_bytes())?;
     }

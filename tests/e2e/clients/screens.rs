@@ -2,8 +2,12 @@
 
 use std::net::TcpListener;
 use std::os::unix::process::ExitStatusExt as _;
+use std::process::Command;
 
 use harness::client::machine::Machine;
+use harness::idp::Idp;
+use harness::issuer::IssuerSetup;
+use harness::system::paths::binary;
 use harness::system::terminal::Terminal;
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;
@@ -57,6 +61,19 @@ fn setup_names_a_silent_server() {
     setup.press("\x03");
 
     assert_eq!(setup.finish().status.signal(), Some(Signal::INT.as_raw()));
+}
+
+#[test]
+fn whois_names_a_frozen_provider() {
+    let dir = DIRS.dir("whois");
+    let idp = Idp::start(&dir.join("idp"));
+    let setup = IssuerSetup::init(&dir.join("issuer"), "whois", &idp);
+    idp.freeze();
+
+    let mut whois = Command::new(binary("gatepass-issuer"));
+    whois.args(["whois", "--config"]).arg(setup.config_file());
+    Terminal::start(whois.env("TERM", "xterm")).wait_for("Waiting for https://");
+    idp.thaw();
 }
 
 #[test]

@@ -8,6 +8,7 @@ use axum::routing::get;
 use gatepass_api::{Flow, Token};
 use gatepass_core::cluster::JwtAuthenticator;
 use gatepass_core::token::id_token::unverified_claims;
+use gatepass_terminal::wait::wait_for;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use tokio::net::TcpListener;
@@ -56,7 +57,7 @@ async fn obtain_id_token(
     let fetcher = Fetcher::new(&idp.issuer, idp.certificate_authority.as_deref())?;
     let listener = TcpListener::bind(("127.0.0.1", client.redirect_port.unwrap_or(0))).await?;
     let flow = CodeFlow {
-        metadata: fetcher.metadata().await?,
+        metadata: wait_for(&idp.issuer, fetcher.metadata()).await?,
         http: fetcher.client,
         client_id: &client.id,
         secret: client.public_secret.as_deref(),
@@ -94,5 +95,6 @@ async fn obtain_id_token(
             "the identity provider returned the error {error:?} instead of an authorization code"
         )
     })?;
-    Ok((flow.redeem(code, flow_state).await?, scopes))
+    let token = wait_for(&idp.issuer, flow.redeem(code, flow_state)).await?;
+    Ok((token, scopes))
 }
