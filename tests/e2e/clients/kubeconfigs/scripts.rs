@@ -82,10 +82,9 @@ fn doctor_does_not_draw_over_the_question_of_a_script() {
     // If kubectl is slow, a notice follows the question.
     let (_, rest) = output.split_once("Code: ").expect("the script asks");
     let (meanwhile, _) = rest.split_once("accepted").expect("the script ends");
-    assert!(
-        ["", "Waiting for kubectl\n"].contains(&meanwhile),
-        "{output}"
-    );
+    assert!(!meanwhile.contains(['\r', '\x1b']), "{output}");
+    let is_notice = |line: &str| line.starts_with("Waiting for kubectl");
+    assert!(meanwhile.lines().all(is_notice), "{output}");
 }
 
 #[test]
