@@ -1,7 +1,7 @@
 //! The break-glass ceremony: a quorum of share holders signs a client certificate that is valid for
 //! at most an hour.
 //!
-//! [`keygen`] creates a [`share`] for each holder, protected by [`encryption`]. It is either a part
+//! [`keygen`] creates a [`share`] for each holder, kept in a [`share_file`]. It is either a part
 //! of one Ed25519 key, or a P-384 key of the holder's own. Only the module `scheme` knows which.
 //!
 //! **Start at [`requester::Ceremony`]**, which creates the request of a user who needs access.
@@ -14,11 +14,15 @@
 
 pub mod approver;
 pub mod encryption;
+mod error;
 pub mod keygen;
 pub mod log;
+mod message;
 pub mod requester;
 mod scheme;
 pub mod share;
+pub mod share_file;
+mod spec;
 
 #[cfg(test)]
 mod tests;

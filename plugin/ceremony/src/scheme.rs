@@ -3,15 +3,18 @@
 pub(crate) mod frost;
 mod individual;
 
+use frost::approver::PendingApproval;
+use gatepass_break_glass::event::Event;
 use gatepass_break_glass::grant::Grant;
 use gatepass_break_glass::kit::{Kit, KitAlgorithm};
+use gatepass_break_glass::name::Name;
 use gatepass_break_glass::request::{Request, Terms};
 use rand_core::CryptoRngCore;
 
-use crate::approver::{ApprovalError, HolderResponse, Progress};
-use crate::keygen::{KeygenError, KitSpec};
-use crate::requester::{CeremonyError, NextStep};
+use crate::error::{ApprovalError, CeremonyError, KeygenError};
+use crate::message::{HolderResponse, RoundTwo};
 use crate::share::{Secret, Share};
+use crate::spec::KitSpec;
 
 pub(crate) fn of(algorithm: KitAlgorithm) -> &'static dyn Scheme {
     match algorithm {
@@ -52,8 +55,8 @@ pub(crate) trait Scheme {
     ) -> Box<dyn Collector + 'k>;
 }
 
-/// Collects the signatures for one request. [`Ceremony`](crate::requester::Ceremony) documents the
-/// methods, and passes on only responses that name this request and a remote holder.
+/// Collects the signatures for one request. `Ceremony` documents the methods, and passes on only
+/// responses that name this request and a remote holder.
 pub(crate) trait Collector {
     fn request(&self) -> &Request;
 
@@ -65,4 +68,35 @@ pub(crate) trait Collector {
     fn make_room_for(&mut self, _: &HolderResponse) {}
 
     fn finish(self: Box<Self>) -> Result<Grant, CeremonyError>;
+}
+
+/// The result of a holder's first step.
+#[must_use]
+pub enum Progress {
+    Signed(Box<SignedResponse>),
+    /// The holder must send this response, and wait for round two.
+    Committed(Box<PendingApproval>, Box<HolderResponse>),
+}
+
+/// A holder's last response, and the event for the holder's log.
+pub struct SignedResponse {
+    pub response: HolderResponse,
+    pub event: Event,
+}
+
+/// What the requester must do next.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[must_use]
+pub enum NextStep {
+    /// Wait for more responses.
+    Wait {
+        /// The number of responses still needed.
+        needed: usize,
+        /// The holders who can still respond.
+        candidates: Vec<Name>,
+    },
+    /// Send this message to every holder who responded. Each of them then responds again.
+    Send(RoundTwo),
+    /// Call `Ceremony::finish`.
+    Finish,
 }

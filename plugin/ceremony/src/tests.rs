@@ -10,6 +10,7 @@ mod leaf;
 use std::sync::{Arc, Mutex};
 
 use data_encoding::BASE64;
+use gatepass_break_glass::credential::verify_leaf;
 use gatepass_break_glass::event::Event;
 use gatepass_break_glass::grant::Grant;
 use gatepass_break_glass::issuers::Issuers;
@@ -28,7 +29,8 @@ use crate::keygen::{KitSpec, generate};
 use crate::log::{Entry, Report, last_drills};
 use crate::requester::{Ceremony, CeremonyError, NextStep};
 use crate::scheme::frost::key_package;
-use crate::share::{Share, ShareError};
+use crate::share::Share;
+use crate::share_file::ShareError;
 
 const NOW: OffsetDateTime = datetime!(2026-12-11 14:40 UTC);
 const ISSUER: &str = "https://issuer.example";

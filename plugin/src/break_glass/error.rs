@@ -11,7 +11,7 @@ use gatepass_ceremony::approver::ApprovalError;
 use gatepass_ceremony::encryption::IdentityError;
 use gatepass_ceremony::keygen::KeygenError;
 use gatepass_ceremony::requester::CeremonyError;
-use gatepass_ceremony::share::ShareError;
+use gatepass_ceremony::share_file::ShareError;
 use gatepass_client::error::CommandError;
 use gatepass_client::os::paths::PathsError;
 use gatepass_client::text::escape;

@@ -8,7 +8,7 @@ mod error;
 mod store;
 
 pub use error::EmergencySessionError;
-use gatepass_break_glass::certificate::credential_id;
+use gatepass_break_glass::credential::credential_id;
 use gatepass_break_glass::issuers::Issuers;
 use gatepass_break_glass::kit::{Hash, Kit, Server};
 use gatepass_client::os::clock::seconds;

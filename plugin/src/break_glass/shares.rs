@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use gatepass_break_glass::kit::Kit;
 use gatepass_ceremony::encryption::{self, Prompter};
-use gatepass_ceremony::share::{Share, ShareError, ShareFile};
+use gatepass_ceremony::share::Share;
+use gatepass_ceremony::share_file::{ShareError, ShareFile};
 
 use super::error::BreakGlassError;
 use super::files::{read_private_key, read_text};

@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use data_encoding::BASE64;
 use gatepass_break_glass::armor;
-use gatepass_break_glass::certificate::credential_id;
+use gatepass_break_glass::credential::{credential_id, verify_leaf};
 use gatepass_break_glass::kit::{Kit, Payload};
 use gatepass_break_glass::name::Name;
 use gatepass_break_glass::request::Request;
@@ -51,7 +51,7 @@ pub(crate) const MESSAGES: Target = Target {
     run: |input| {
         // The gateway parses certificates from unauthenticated clients.
         assert!(
-            KIT.verify_leaf(input, "https://gatepass.test").is_err(),
+            verify_leaf(&KIT, input, "https://gatepass.test").is_err(),
             "a forged certificate must be rejected"
         );
         let text = String::from_utf8_lossy(input).into_owned();
@@ -109,7 +109,7 @@ pub(crate) const APPROVALS: Target = Target {
     },
     run: |input| {
         let _ = credential_id(input);
-        if P384_KIT.verify_leaf(input, "https://gatepass.test").is_ok() {
+        if verify_leaf(&P384_KIT, input, "https://gatepass.test").is_ok() {
             let genuine = decode_payload(p384_sample!("session.crt"));
             assert_eq!(input, genuine, "a changed certificate must be rejected");
         }

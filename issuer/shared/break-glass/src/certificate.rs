@@ -1,12 +1,11 @@
 //! The client certificate that a quorum grants. An Ed25519 kit's is [`signed`] by the kit's CA, and
-//! a P-384 kit's is [`approved`] by each holder separately.
+//! a P-384 kit's is [approved](crate::credential::approved) by each holder separately.
 //!
 //! Each holder builds the bytes to sign locally from the approved request, and never accepts them
 //! from another party. Every release must produce identical bytes, so this module sets each field
 //! explicitly and relies on DER being canonical. The tests of `gatepass-ceremony` hold files from
 //! the first release that must stay valid.
 
-pub mod approved;
 pub mod signed;
 
 use std::ops::RangeInclusive;
@@ -26,9 +25,7 @@ use x509_cert::spki::{AlgorithmIdentifierOwned, SubjectPublicKeyInfoOwned};
 use x509_cert::time::{Time, Validity};
 
 use crate::issuers::Issuers;
-use crate::kit::Hash;
 use crate::name::Name;
-use crate::words::sha256;
 
 /// The only group in a break-glass certificate.
 pub const GROUP: &str = "gatepass:break-glass";
@@ -41,7 +38,7 @@ pub const LIFETIMES: RangeInclusive<Duration> = Duration::minutes(10)..=Duration
 
 /// RFC 5280, section 4.1: `TBSCertificate`.
 #[derive(Sequence)]
-struct TbsCertificate {
+pub(crate) struct TbsCertificate {
     #[asn1(context_specific = "0", tag_mode = "EXPLICIT")]
     version: u8,
     serial: Uint,
@@ -51,15 +48,15 @@ struct TbsCertificate {
     subject: DistinguishedName,
     key: SubjectPublicKeyInfoOwned,
     #[asn1(context_specific = "3", tag_mode = "EXPLICIT")]
-    extensions: Vec<Extension>,
+    pub(crate) extensions: Vec<Extension>,
 }
 
 /// RFC 5280, section 4.1: `Certificate`.
 #[derive(Sequence)]
-struct SignedCertificate {
-    tbs: Any,
-    algorithm: AlgorithmIdentifierOwned,
-    signature: BitString,
+pub(crate) struct SignedCertificate {
+    pub(crate) tbs: Any,
+    pub(crate) algorithm: AlgorithmIdentifierOwned,
+    pub(crate) signature: BitString,
 }
 
 type DistinguishedName = Vec<SetOfVec<AttributeTypeAndValue>>;
@@ -135,7 +132,7 @@ impl Ca {
 
 impl Leaf {
     /// The fields that the certificates of all kits have.
-    fn to_tbs(
+    pub(crate) fn to_tbs(
         &self,
         ca: &Ca,
         signature_algorithm: AlgorithmIdentifierOwned,
@@ -163,30 +160,10 @@ impl Leaf {
 }
 
 impl TbsCertificate {
-    fn extension(&self, oid: ObjectIdentifier) -> Option<&[u8]> {
+    pub(crate) fn extension(&self, oid: ObjectIdentifier) -> Option<&[u8]> {
         let extension = self.extensions.iter().find(|one| one.extn_id == oid)?;
         Some(extension.extn_value.as_bytes())
     }
-}
-
-/// The credential ID of any client certificate (DER).
-///
-/// Holders can approve one request again, which gives another certificate. The ID of an
-/// [`approved`] certificate therefore comes from its request, or it could evade its revocation.
-pub fn credential_id(der: &[u8]) -> String {
-    match approved::read_proof(der) {
-        Some((request, _)) => format_id(request.hash()),
-        None => id_of_bytes(der),
-    }
-}
-
-/// The credential ID that an API server, or a 0.4.0 plugin, derives from a certificate (DER).
-pub fn id_of_bytes(der: &[u8]) -> String {
-    format_id(Hash(sha256(&[der])))
-}
-
-fn format_id(hash: Hash) -> String {
-    format!("X509SHA256={hash}")
 }
 
 /// Whether `key` is an uncompressed point on the algorithm's curve.

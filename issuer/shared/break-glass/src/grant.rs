@@ -8,7 +8,8 @@ use frost_ed25519::{Error as FrostError, Identifier, SigningPackage, aggregate};
 use rustls_pki_types::CertificateDer;
 
 use crate::approval::{Approval, is_quorum};
-use crate::certificate::{self, approved, signed};
+use crate::certificate::{self, signed};
+use crate::credential::{approved, credential_id};
 use crate::kit::{Kit, signature_bytes};
 use crate::name::Name;
 use crate::request::{Request, RequestError, Signers};
@@ -47,7 +48,7 @@ impl From<CertificateDer<'static>> for Certificate {
     fn from(der: CertificateDer<'static>) -> Self {
         Self {
             pem: certificate::pem(&der),
-            credential_id: certificate::credential_id(&der),
+            credential_id: credential_id(&der),
             der,
         }
     }

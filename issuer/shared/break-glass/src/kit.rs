@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
 
 use crate::armor::{self, ArmorError, Armored};
-use crate::certificate::{self, Ca, Leaf, LeafError, approved, signed};
+use crate::certificate::{self, Ca, signed};
 use crate::issuers::Issuers;
 use crate::name::{Escaped, Name};
 use crate::words::{Words, sha256};
@@ -234,27 +234,6 @@ impl Kit {
         self.ca.id()
     }
 
-    /// Verifies that a client certificate (DER) was signed by this kit's quorum, has exactly the
-    /// form that a quorum signs, and is valid at the gateway with the URL `issuer`. The caller must
-    /// have checked that the gateway accepts this kit, and must still check the current time.
-    pub fn verify_leaf(&self, der: &[u8], issuer: &str) -> Result<Leaf, LeafError> {
-        let leaf = match &self.payload.keys {
-            Keys::Shared(keys) => {
-                let key = ca_key(keys).expect("a verified kit has a valid key");
-                signed::verify(der, &self.ca, &key)?
-            }
-            Keys::Individual { .. } => approved::verify(der, self)?,
-        };
-
-        if !self.allows(&leaf.issuers) {
-            return Err(LeafError::UnexpectedContent);
-        }
-        if self.payload.fleet && !leaf.issuers.contains(issuer) {
-            return Err(LeafError::OtherIssuers);
-        }
-        Ok(leaf)
-    }
-
     /// The requests and certificates of a fleet kit must list issuers, and those of any other kit
     /// must not.
     pub(crate) fn allows(&self, issuers: &Issuers) -> bool {
@@ -351,7 +330,7 @@ fn shared_ca(payload: &Payload, keys: &PublicKeyPackage) -> Result<(Ca, Vec<u8>)
     Ok((ca, tbs))
 }
 
-fn ca_key(keys: &PublicKeyPackage) -> Result<Vec<u8>, KitError> {
+pub(crate) fn ca_key(keys: &PublicKeyPackage) -> Result<Vec<u8>, KitError> {
     let key = keys.verifying_key().serialize();
     key.map_err(|_| KitError::Invalid("the kit's CA key is invalid".into()))
 }

@@ -6,7 +6,7 @@
 //! Kits and requests travel as text ([`armor`]), and users compare them by their [`words`].
 //!
 //! The [`kit::KitAlgorithm`] determines whether the holders produce one signature together, or an
-//! [`approval`] each.
+//! [`approval`] each. A gateway verifies the [`credential`] of either kind.
 //!
 //! A kit belongs to one cluster or to a fleet. A fleet kit names no cluster, so each of its
 //! requests and certificates lists [`issuers`].
@@ -20,6 +20,7 @@
 pub mod approval;
 pub mod armor;
 pub mod certificate;
+pub mod credential;
 pub mod event;
 pub mod grant;
 pub mod issuers;

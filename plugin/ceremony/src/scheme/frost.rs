@@ -10,10 +10,10 @@ use gatepass_break_glass::kit::Kit;
 use gatepass_break_glass::request::{Request, Terms};
 use rand_core::CryptoRngCore;
 
-use super::{Collector, Scheme};
-use crate::approver::{ApprovalError, Progress};
-use crate::keygen::{KeygenError, KitSpec};
+use super::{Collector, Progress, Scheme};
+use crate::error::{ApprovalError, KeygenError};
 use crate::share::{Secret, Share};
+use crate::spec::KitSpec;
 
 pub(super) struct Frost;
 

@@ -13,11 +13,11 @@ use gatepass_break_glass::name::Name;
 use gatepass_break_glass::request::{Request, Terms};
 use rand_core::CryptoRngCore;
 
-use super::{Collector, Scheme};
-use crate::approver::{ApprovalError, HolderResponse, Progress, SignedResponse};
-use crate::keygen::{KeygenError, KitSpec};
-use crate::requester::{CeremonyError, NextStep};
+use super::{Collector, NextStep, Progress, Scheme, SignedResponse};
+use crate::error::{ApprovalError, CeremonyError, KeygenError};
+use crate::message::HolderResponse;
 use crate::share::{Secret, Share};
+use crate::spec::KitSpec;
 
 pub(super) struct Individual;
 

@@ -223,14 +223,14 @@ fn stored_shares_can_sign() {
 
     let kit = shares[0].kit();
     let certificate = begin_ceremony(kit, &shares).finish().unwrap().certificate;
-    assert!(kit.verify_leaf(&certificate.unwrap().der, ISSUER).is_ok());
+    assert!(verify_leaf(kit, &certificate.unwrap().der, ISSUER).is_ok());
 }
 
 #[test]
 fn stored_certificate_response_and_log_stay_valid() {
     let kit = Kit::parse(include_str!("approvals/alice.share")).unwrap();
     let certificate = pem::parse(include_str!("approvals/session.crt")).unwrap();
-    assert!(kit.verify_leaf(certificate.contents(), ISSUER).is_ok());
+    assert!(verify_leaf(&kit, certificate.contents(), ISSUER).is_ok());
 
     let response = include_str!("approvals/answer.txt");
     assert_eq!(

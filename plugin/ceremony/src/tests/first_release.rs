@@ -220,8 +220,5 @@ fn first_fleet_kit_still_issues_certificate() {
         kit.hash().0
     );
     let certificate = fleet::grant(kit, &shares, &[ISSUER]).certificate.unwrap();
-    assert!(
-        kit.verify_leaf(pem::parse(certificate.pem).unwrap().contents(), ISSUER)
-            .is_ok()
-    );
+    assert!(verify_leaf(kit, pem::parse(certificate.pem).unwrap().contents(), ISSUER).is_ok());
 }

@@ -44,7 +44,7 @@ fn certificate_is_valid_only_at_listed_gateways() {
     let (kit, shares) = generate_fleet_kit();
     let kit = Kit::parse(&kit.file_contents()).unwrap();
     let certificate = pem::parse(grant(&kit, &shares, &[US, EU]).certificate.unwrap().pem).unwrap();
-    let verify_at = |issuer| kit.verify_leaf(certificate.contents(), issuer).map(drop);
+    let verify_at = |issuer| verify_leaf(&kit, certificate.contents(), issuer).map(drop);
     assert_eq!((verify_at(EU), verify_at(US)), (Ok(()), Ok(())));
     for other in [
         "https://dev.example",

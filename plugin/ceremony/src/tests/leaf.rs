@@ -53,7 +53,7 @@ impl Fixture {
         let signature =
             sign_with_keys(&keys, self.kit.shared_keys().unwrap(), &tbs, &mut OsRng).unwrap();
         let der = assemble(&tbs, &signature_bytes(&signature)).unwrap();
-        self.kit.verify_leaf(&der, ISSUER).map(drop)
+        verify_leaf(&self.kit, &der, ISSUER).map(drop)
     }
 
     /// `subject` is in the notation of RFC 4514, which lists the last attribute first.
@@ -65,10 +65,7 @@ impl Fixture {
 #[test]
 fn accepts_what_the_quorum_signs() {
     let fixture = Fixture::new();
-    let leaf = fixture
-        .kit
-        .verify_leaf(&fixture.certificate.to_der().unwrap(), ISSUER)
-        .unwrap();
+    let leaf = verify_leaf(&fixture.kit, &fixture.certificate.to_der().unwrap(), ISSUER).unwrap();
     assert_eq!(leaf.user, name("alice"));
     assert_eq!(
         (leaf.not_before, leaf.not_after),
@@ -142,9 +139,7 @@ fn refuses_other_extensions() {
     let result = fixture.verify_modified(|tbs| tbs.extensions = ca.tbs_certificate.extensions);
     assert_eq!(result, Err(LeafError::UnexpectedContent));
     assert_eq!(
-        fixture
-            .kit
-            .verify_leaf(fixture.kit.certificate().unwrap(), ISSUER),
+        verify_leaf(&fixture.kit, fixture.kit.certificate().unwrap(), ISSUER),
         Err(LeafError::UnexpectedContent)
     );
 }
@@ -155,9 +150,7 @@ fn refuses_a_certificate_without_the_quorums_signature() {
     let mut forged = fixture.certificate.clone();
     forged.signature = other.certificate.signature.clone();
     for certificate in [forged, other.certificate] {
-        let result = fixture
-            .kit
-            .verify_leaf(&certificate.to_der().unwrap(), ISSUER);
+        let result = verify_leaf(&fixture.kit, &certificate.to_der().unwrap(), ISSUER);
         assert_eq!(result, Err(LeafError::Signature));
     }
 }
@@ -191,7 +184,7 @@ fn refuses_a_second_encoding_of_a_valid_certificate() {
         (unreduced, LeafError::Signature),
         (trailing, LeafError::Signature),
     ] {
-        let error = fixture.kit.verify_leaf(&encoding, ISSUER).err().unwrap();
+        let error = verify_leaf(&fixture.kit, &encoding, ISSUER).err().unwrap();
         assert_eq!(error.to_string(), reason.to_string());
     }
 }

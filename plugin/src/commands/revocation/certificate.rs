@@ -6,7 +6,7 @@ use data_encoding::BASE64URL_NOPAD;
 use gatepass_api::Marker;
 use gatepass_api::gateway::BEARER_TOKEN_PREFIX;
 use gatepass_api::revocation::Target;
-use gatepass_break_glass::certificate::credential_id;
+use gatepass_break_glass::credential::credential_id;
 use gatepass_text::Reader;
 use serde_json::Value;
 use x509_parser::certificate::X509Certificate;

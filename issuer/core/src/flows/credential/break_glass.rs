@@ -1,13 +1,12 @@
 //! Break-glass certificates at the gateway.
 //!
 //! A kit is the file with the public keys of a quorum. It is trusted less than a client CA:
-//! [`Kit::verify_leaf`] accepts only a `break-glass:` username, the break-glass group and a
+//! [`verify_leaf`] accepts only a `break-glass:` username, the break-glass group and a
 //! validity of at most an hour. Verification does not depend on an identity provider or on the
 //! issuer's own keys.
 
-use gatepass_break_glass::certificate::{
-    GROUP, Leaf, LeafError, USER_PREFIX, credential_id, id_of_bytes,
-};
+use gatepass_break_glass::certificate::{GROUP, Leaf, LeafError, USER_PREFIX};
+use gatepass_break_glass::credential::{credential_id, id_of_bytes, verify_leaf};
 use gatepass_break_glass::event::Event;
 use gatepass_break_glass::kit::{Hash, Kit};
 use gatepass_break_glass::name::{Name, Reason};
@@ -108,7 +107,7 @@ impl Cluster {
         der: &[u8],
     ) -> Result<GatewayCredential, BreakGlassError> {
         for kit in &self.break_glass {
-            match kit.verify_leaf(der, &self.url) {
+            match verify_leaf(kit, der, &self.url) {
                 Ok(leaf) => return Ok(GatewayCredential::for_emergency(kit, &leaf, der)),
                 // It may belong to another kit.
                 Err(LeafError::Signature) => {}

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 
 use gatepass_algorithm::KeyAlgorithm;
 use gatepass_api::{GROUP_PREFIX, Marker};
-use gatepass_break_glass::certificate::{USER_PREFIX, id_of_bytes};
+use gatepass_break_glass::certificate::USER_PREFIX;
+use gatepass_break_glass::credential::id_of_bytes;
 use serde::{Deserialize, Serialize};
 use x509_cert::der::asn1::{BitString, Utf8StringRef};
 use x509_cert::der::oid::ObjectIdentifier;

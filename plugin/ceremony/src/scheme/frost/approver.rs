@@ -13,7 +13,9 @@ use gatepass_break_glass::request::Request;
 use rand_core::{CryptoRng, RngCore};
 
 use super::key_package;
-use crate::approver::{ApprovalError, HolderResponse, Progress, RoundTwo, SignedResponse};
+use crate::error::ApprovalError;
+use crate::message::{HolderResponse, RoundTwo};
+use crate::scheme::{Progress, SignedResponse};
 use crate::share::Share;
 
 /// A holder's state between the two rounds.

@@ -11,8 +11,9 @@ use frost_ed25519::{
 use gatepass_break_glass::kit::{Keys, Kit, identifier};
 use rand_core::{CryptoRng, RngCore};
 
-use crate::keygen::{KeygenError, KitSpec};
+use crate::error::KeygenError;
 use crate::share::Secret;
+use crate::spec::KitSpec;
 
 pub(super) fn generate(
     spec: KitSpec,

@@ -10,9 +10,9 @@ use gatepass_break_glass::request::{Request, Signers, Terms};
 use rand_core::{CryptoRng, RngCore};
 
 use super::key_package;
-use crate::approver::{HolderResponse, RoundTwo};
-use crate::requester::{CeremonyError, NextStep};
-use crate::scheme::Collector;
+use crate::error::CeremonyError;
+use crate::message::{HolderResponse, RoundTwo};
+use crate::scheme::{Collector, NextStep};
 use crate::share::Share;
 
 pub(super) struct Rounds<'k> {

@@ -2,7 +2,8 @@
 //! those that holders signed with a modified plugin.
 
 use gatepass_break_glass::approval::{Approval, Signature};
-use gatepass_break_glass::certificate::{Leaf, LeafError, approved, credential_id, id_of_bytes};
+use gatepass_break_glass::certificate::{Leaf, LeafError};
+use gatepass_break_glass::credential::{approved, credential_id, id_of_bytes};
 use gatepass_break_glass::request::Terms;
 use p384::ecdsa::SigningKey;
 use p384::ecdsa::signature::Signer as _;
@@ -88,7 +89,7 @@ impl Parts {
     }
 
     fn verify(&self) -> Result<Leaf, LeafError> {
-        self.kit.verify_leaf(&self.der(), ISSUER)
+        verify_leaf(&self.kit, &self.der(), ISSUER)
     }
 }
 
@@ -144,7 +145,7 @@ fn refuses_approvals_for_another_kit_with_the_same_keys() {
 fn refuses_a_gateway_that_the_request_does_not_list() {
     let parts = Parts::for_fleet(vec![ISSUER.into()]);
 
-    let result = parts.kit.verify_leaf(&parts.der(), "https://other.example");
+    let result = verify_leaf(&parts.kit, &parts.der(), "https://other.example");
 
     assert_eq!(result, Err(LeafError::OtherIssuers));
 }
@@ -228,7 +229,10 @@ fn refuses_a_change_of_any_byte() {
     for index in 0..der.len() {
         let mut changed = der.clone();
         changed[index] ^= 1;
-        assert!(parts.kit.verify_leaf(&changed, ISSUER).is_err(), "{index}");
+        assert!(
+            verify_leaf(&parts.kit, &changed, ISSUER).is_err(),
+            "{index}"
+        );
     }
 }
 

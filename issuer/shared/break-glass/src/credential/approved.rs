@@ -9,8 +9,8 @@ use rustls_pki_types::CertificateDer;
 use x509_cert::ext::Extension;
 use x509_cert::spki::AlgorithmIdentifierOwned;
 
-use super::{Leaf, LeafError, SignedCertificate, TbsCertificate};
 use crate::approval::{Approval, Signature, is_quorum};
+use crate::certificate::{Leaf, LeafError, SignedCertificate, TbsCertificate};
 use crate::kit::Kit;
 use crate::request::Request;
 
