@@ -168,6 +168,40 @@ fn share_must_have_its_holders_key() {
 }
 
 #[test]
+fn share_does_not_open_beside_an_edited_kit() {
+    let (kit, shares) = p384_kit();
+    let edited = edit_kit(&kit, |payload| payload["cluster"] = "dev".into()).unwrap();
+    let prompter = ScriptedPrompter::with_secrets(&[PASSPHRASE; 3]);
+    let file = shares[0].encrypt(&prompter).unwrap();
+
+    let file = file.replace(&kit.armored(), &edited.armored());
+    let result = Share::decrypt(&file, &[], prompter.as_ref());
+
+    assert!(matches!(result, Err(ShareError::KitMismatch)));
+}
+
+#[test]
+fn refuses_a_kit_for_an_api_server() {
+    let result = edit_kit(&p384_kit().0, |payload| {
+        payload["server"] = "https://server.example".into();
+        payload["issuer"] = ISSUER.into();
+    });
+    assert!(result.is_err_and(|error| error.to_string().contains("a gateway as its server")));
+}
+
+#[test]
+fn refuses_a_key_that_names_another_curve() {
+    let result = edit_kit(&p384_kit().0, |payload| {
+        let key = &mut payload["keys"]["holders"][0];
+        let mut der = BASE64.decode(key.as_str().unwrap().as_bytes()).unwrap();
+        // This byte ends the curve's OID, and the next OID is that of P-521.
+        der[19] += 1;
+        *key = BASE64.encode(&der).into();
+    });
+    assert!(matches!(result, Err(KitError::Content(_))));
+}
+
+#[test]
 fn share_with_a_leading_zero_can_sign() {
     // One scalar in 256 starts with a zero.
     let shares = std::iter::repeat_with(p384_kit).flat_map(|(_, shares)| shares);
