@@ -10,9 +10,9 @@ use gatepass_client::text::server::same_url;
 use crate::break_glass::error::BreakGlassError;
 use crate::cli::break_glass::InitArgs;
 
-pub(super) const ED25519_NOTE: &str = "This creates an Ed25519 kit, which API servers can trust \
-    too. If only gateways need it, prefer --algorithm ecdsa-p384: remote holders then respond \
-    once, and no single key gives access.\n";
+pub(super) const ED25519_NOTE: &str = "This creates an Ed25519 kit. If only gateways need the \
+    kit, prefer --algorithm ecdsa-p384: remote holders then respond once, and no single key gives \
+    access.\n";
 
 /// The default is Ed25519, because a 0.4.0 issuer does not start with another kit. A replacement
 /// keeps the algorithm of the previous kit, unless it is for an API server.
