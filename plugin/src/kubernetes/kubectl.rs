@@ -208,8 +208,12 @@ async fn wait_for_exit(mut child: Child, show: Show) -> io::Result<Output> {
     })
 }
 
-/// Announces only the wait for the first message, after which kubectl may be waiting for the user.
+/// Announces the wait until the user sees a message, after which kubectl may be waiting for them.
 async fn read_messages(pipe: Option<ChildStderr>, content: &mut Vec<u8>, show: Show) {
+    if show == Show::Nothing {
+        return wait_for("kubectl", read_pipe(pipe, content, show)).await;
+    }
+
     let mut pipe = pipe.map(|pipe| BufReader::with_capacity(PIPE_CAPACITY, pipe));
     if let Some(pipe) = &mut pipe {
         let _ = wait_for("kubectl", pipe.fill_buf()).await;

@@ -65,6 +65,15 @@ fn lend_requires_a_context_if_the_script_selects_another_one() {
 }
 
 #[test]
+fn wait_is_announced_after_a_message_that_the_user_does_not_see() {
+    let (_world, alice) = start("hanging-script");
+    wrap_kubectl(&alice, "echo 'opening the tunnel' >&2; exec sleep 60");
+
+    let line = "exec kubectl-gatepass doctor";
+    Terminal::start(alice.command("sh").args(["-c", line])).wait_for("Waiting for kubectl\r\n");
+}
+
+#[test]
 fn doctor_does_not_draw_over_the_question_of_a_script() {
     let (_world, alice) = start("asking-script");
     alice.configure(|config| config["log"] = "off".into());
