@@ -10,7 +10,7 @@ use std::process::ExitStatus;
 use futures_util::FutureExt as _;
 use gatepass_client::config::settings::Environment;
 use gatepass_client::error::{CommandError, Error};
-use gatepass_client::os::platform::Signals;
+use gatepass_client::os::platform::{Signals, was_interrupted};
 use gatepass_client::os::terminal::dialog;
 use gatepass_client::text::escape::Escaped;
 use gatepass_terminal::{Screen, wait};
@@ -128,8 +128,7 @@ impl<'a> Program<'a> {
             }
         };
 
-        let was_killed = status.code().is_none();
-        if was_killed {
+        if was_interrupted(status) {
             end_line();
         }
         propagate_exit(status)

@@ -123,6 +123,22 @@ fn ctrl_c_ends_lend_on_a_new_line() {
 }
 
 #[test]
+fn lend_ends_the_line_after_an_interrupt_but_not_after_a_closed_pipe() {
+    let world = World::behind_gateway(&DIRS, "killed");
+    let alice = world.machine_via_gateway("alice");
+    alice.whoami();
+
+    for (signal, expected) in [("INT", "output\n"), ("PIPE", "output")] {
+        let program = format!("sh -c 'printf output; kill -{signal} $$'");
+        let line = format!("kubectl-gatepass lend --read -- {program}; echo PROMPT");
+
+        let output = start(&alice, &line).finish().output;
+
+        assert_contains(&output, &format!("{expected}PROMPT"));
+    }
+}
+
+#[test]
 fn terminal_gets_summaries_that_a_pipe_does_not() {
     let world = World::behind_gateway(&DIRS, "summaries");
     let alice = world.machine_via_gateway("alice");

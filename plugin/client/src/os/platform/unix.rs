@@ -7,10 +7,10 @@ use std::fs::{self, DirBuilder, File, Metadata, OpenOptions};
 use std::io::{self, BufRead, BufReader, Read, Write as _};
 use std::os::fd::AsFd;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
-use std::os::unix::process::CommandExt as _;
 pub use std::os::unix::process::parent_id as parent_pid;
+use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
@@ -72,6 +72,11 @@ impl Signal {
             tracing::warn!(%error, "failed to forward a signal");
         }
     }
+}
+
+/// Whether the signal of Ctrl-C killed a child process.
+pub fn was_interrupted(status: ExitStatus) -> bool {
+    status.signal() == Some(process::Signal::INT.as_raw())
 }
 
 /// Whether this process is in the foreground process group of its controlling terminal.

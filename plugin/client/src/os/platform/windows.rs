@@ -5,6 +5,7 @@ use std::env::{current_dir, current_exe, set_current_dir};
 use std::fs::{self, File, Metadata, OpenOptions};
 use std::io::{self, BufRead, BufReader, IsTerminal, Stdin, Write as _};
 use std::path::Path;
+use std::process::ExitStatus;
 use std::thread;
 use std::time::Duration;
 
@@ -56,6 +57,11 @@ impl Signal {
             tracing::warn!(%error, "failed to stop the child process");
         }
     }
+}
+
+/// Always false, because Windows has no signals.
+pub fn was_interrupted(_: ExitStatus) -> bool {
+    false
 }
 
 /// Reads lines with the console's own editing.
