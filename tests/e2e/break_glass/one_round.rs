@@ -5,7 +5,9 @@ use std::fs;
 use gatepass_break_glass::kit::KitAlgorithm;
 use harness::break_glass::participant::{KeyKind, Participant};
 use harness::break_glass::quorum::{OPEN_ARGS, Quorum, emergency_sessions, path_arg};
+use harness::issuer::findings::{credential_id, findings_for};
 use harness::net::pki::TestCa;
+use harness::system::process::until;
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;
 use serde_json::json;
@@ -103,6 +105,30 @@ fn open_who_and_revoke_derive_the_same_id() {
     dave.machine
         .kubectl(&["get", "--raw=/api/v1/secrets"])
         .expect_refused(&["access was revoked"]);
+}
+
+#[test]
+fn reports_the_use_of_a_certificate_that_is_revoked_by_its_hash() {
+    let world = World::behind_gateway(&DIRS, "hash");
+    let (dave, quorum) = set_up(&world, false);
+    ask_carol_and_bob(&dave, &quorum, &OPEN_ARGS);
+    let id = emergency_sessions(&dave)[0]["credentialId"].take();
+    let id = id.as_str().expect("a string");
+    let hash = credential_id(&identity_at(&world.issuer, &dave.machine));
+    assert_ne!(hash, id);
+
+    let revocation = json!({"target": {"credentialId": hash}});
+    world.cluster.revoke("one-round-hash", &revocation);
+    let request = || dave.machine.kubectl(&["get", "--raw=/api/v1/secrets"]);
+    until("the revocation applies", || {
+        request().stderr.contains("access was revoked")
+    });
+    request().expect_refused(&["access was revoked"]);
+
+    assert_eq!(
+        findings_for(&world.issuer, id),
+        ["break-glass-used", "known-bad-credential"]
+    );
 }
 
 /// A machine without a kubeconfig, for [`init`].
