@@ -203,9 +203,11 @@ pub(crate) fn kubectls(world: &World) -> io::Result<()> {
     alice.configure(|config| config["log"] = "warn".into());
     alice.whoami();
     let run_concurrently = |count, kubeconfig: Option<PathBuf>| {
-        // Each process waits for EOF on stdin, so that all start at the same time.
-        let mut kubectl = alice.command("sh");
-        kubectl.args(["-c", "read _; exec kubectl get --raw=/api >/dev/null"]);
+        // Each process waits for EOF on stdin, so that all start at the same time. At normal
+        // priority, they would starve etcd on this machine until the gateway fails closed.
+        let script = "read _; exec kubectl get --raw=/api >/dev/null";
+        let mut kubectl = alice.command("nice");
+        kubectl.args(["-n", "19", "sh", "-c", script]);
         kubectl
             .envs(kubeconfig.map(|file| ("KUBECONFIG", file)))
             .stdin(Stdio::piped());
