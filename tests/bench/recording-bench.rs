@@ -37,7 +37,7 @@ const MAX_RATIO: f64 = 1.1;
 /// The amounts of output after which memory is compared.
 const OUTPUT_MEGABYTES: [u32; 3] = [10, 100, 1000];
 const COPY_BYTES: usize = 100_000_000;
-const COPY_ROUNDS: usize = 3;
+const COPY_ROUNDS: usize = 9;
 const RECORDING_COUNTS: [usize; 2] = [10_000, 100_000];
 const PARTS: [&str; 3] = ["shell", "copy", "list"];
 
