@@ -47,10 +47,14 @@ pub struct Limits {
     /// Whether a new connection evicts the oldest unauthenticated one, instead of waiting, when
     /// `max_connections` is reached.
     pub evicts_unauthenticated: bool,
+    /// Whether an idle connection stays open for as long as client-go may reuse it. An API server
+    /// does not retry a webhook call that it sends while the connection closes. Set this only if
+    /// the handshake verifies every client.
+    pub keeps_idle_connections: bool,
     pub handshake_timeout: Duration,
     /// Timeout for reading request headers, which is also the idle timeout between requests.
     /// Connections that use the gateway or come from a TLS-terminating proxy may get longer
-    /// timeouts.
+    /// timeouts, as do all connections with `keeps_idle_connections`.
     pub header_timeout: Duration,
     /// Maximum lifetime of a connection, unless it has authenticated or comes from a
     /// TLS-terminating proxy. When it is reached, requests in flight get `shutdown_timeout` to

@@ -208,6 +208,7 @@ impl Replica {
         let limits = Limits {
             max_connections: targets.startup.limits.max_connections,
             evicts_unauthenticated: false,
+            keeps_idle_connections: false,
             handshake_timeout: READ_TIMEOUT,
             header_timeout: READ_TIMEOUT,
             max_connection_age: MAX_CONNECTION_AGE,
@@ -228,11 +229,7 @@ impl Replica {
         // in-flight requests drain.
         let (stop_auxiliary, stopped) = watch::channel(false);
         let mut auxiliary = JoinSet::new();
-        let mut spawn_auxiliary = |listener, tls, router, max_connections| {
-            let limits = Limits {
-                max_connections,
-                ..limits
-            };
+        let mut spawn_auxiliary = |listener, tls, router, limits| {
             let stop = wait_for_stop(stopped.clone());
             auxiliary.spawn(server::serve(
                 listener,
@@ -243,10 +240,18 @@ impl Replica {
                 stop,
             ));
         };
-        spawn_auxiliary(listeners.health, None, health, 64);
+        let health_limits = Limits {
+            max_connections: 64,
+            ..limits
+        };
+        spawn_auxiliary(listeners.health, None, health, health_limits);
         if let (Some(listener), Some(tls)) = (listeners.webhooks, targets.webhook_tls) {
             let router = routes::webhooks_router(app.clone());
-            spawn_auxiliary(listener, Some(tls), router, limits.max_connections);
+            let limits = Limits {
+                keeps_idle_connections: true,
+                ..limits
+            };
+            spawn_auxiliary(listener, Some(tls), router, limits);
         }
 
         let jwks = Arc::clone(&app.config.load().jwks);

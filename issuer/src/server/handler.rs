@@ -24,7 +24,7 @@ use rustix::net::sockopt;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, OwnedSemaphorePermit, watch};
-use tokio::time::{sleep, timeout};
+use tokio::time::{sleep, timeout, timeout_at};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tower::ServiceExt as _;
@@ -87,6 +87,7 @@ struct ActiveConnection {
     handler: ConnectionHandler,
     peer: Peer,
     connection: Connection,
+    opened_at: tokio::time::Instant,
     /// Notified if a reload has added the peer to the terminating proxies, or removed it. The
     /// connection must then be replaced.
     proxy_status_changed: Notify,
@@ -135,6 +136,7 @@ impl ConnectionHandler {
             handler: self,
             peer,
             connection,
+            opened_at: tokio::time::Instant::now(),
             proxy_status_changed: Notify::new(),
         })
     }
@@ -247,13 +249,11 @@ impl ActiveConnection {
             is_resettable: is_shared,
         });
 
-        let header_timeout = self.handler.limits.header_timeout;
         http.http1()
             .timer(HeaderTimer(self.connection.cancel_handle().clone()))
             .header_read_timeout(match self.connection.key_id() {
-                _ if is_shared => PROXY_IDLE_TIMEOUT,
-                Some(_) => header_timeout.max(IDLE_TIMEOUT),
-                None => header_timeout,
+                Some(_) => self.idle_timeout().max(IDLE_TIMEOUT),
+                None => self.idle_timeout(),
             })
             .max_headers(MAX_HEADER_COUNT)
             .max_buf_size(MAX_HEADER_BYTES);
@@ -307,15 +307,34 @@ impl ActiveConnection {
 
         let is_http1 = request.version() < Version::HTTP_2;
         let mut response = self.handler.router.clone().oneshot(request).await?;
-        if is_http1
-            && !self.connection.is_reusable()
-            && response.status() != StatusCode::SWITCHING_PROTOCOLS
-        {
+        if is_http1 && !self.is_reusable() && response.status() != StatusCode::SWITCHING_PROTOCOLS {
             response
                 .headers_mut()
                 .insert(CONNECTION, HeaderValue::from_static("close"));
         }
         Ok(finish(response))
+    }
+
+    /// Whether the client may send another request after the current response.
+    fn is_reusable(&self) -> bool {
+        let limits = self.handler.limits;
+        let may_expire_while_idle = limits.keeps_idle_connections
+            && self.opened_at.elapsed() + IDLE_TIMEOUT >= limits.max_connection_age;
+
+        self.connection.is_reusable() && !may_expire_while_idle
+    }
+
+    fn idle_timeout(&self) -> Duration {
+        let limits = self.handler.limits;
+        let is_authenticated = self.connection.cancel_handle().is_authenticated();
+
+        if self.peer.is_terminating_proxy {
+            PROXY_IDLE_TIMEOUT
+        } else if is_authenticated || limits.keeps_idle_connections {
+            IDLE_TIMEOUT
+        } else {
+            limits.header_timeout
+        }
     }
 
     /// Returns the address of the request's client. Uses the current list of trusted proxies,
@@ -348,29 +367,21 @@ impl ActiveConnection {
             }
         };
 
-        let idle_timeout = || {
-            if is_shared {
-                PROXY_IDLE_TIMEOUT
-            } else if cancel_handle.is_authenticated() {
-                IDLE_TIMEOUT
-            } else {
-                limits.header_timeout
-            }
-        };
-
         tokio::select! {
             () = max_age => {}
-            () = cancel_handle.until_idle(idle_timeout) => {}
+            () = cancel_handle.until_idle(|| self.idle_timeout()) => {}
             () = self.proxy_status_changed.notified() => {}
             () = wait_for_stop(self.handler.stopping.clone()) => {
                 // hyper would close a connection that has not read anything yet, losing a request
-                // in transit. Wait for that request.
+                // in transit. Wait for that request only if the connection is new, because
+                // client-go also keeps spare connections that it has never used.
                 let first_request = async {
                     while cancel_handle.is_unused() {
                         sleep(Duration::from_millis(5)).await;
                     }
                 };
-                let _timed_out = timeout(limits.header_timeout, first_request).await;
+                let deadline = self.opened_at + limits.header_timeout;
+                let _timed_out = timeout_at(deadline, first_request).await;
             }
         }
     }

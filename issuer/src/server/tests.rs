@@ -1,5 +1,6 @@
 //! Connection handling, tested over real sockets on ephemeral ports.
 
+mod idle_connections;
 mod proxies;
 
 use std::time::Instant;
@@ -31,6 +32,7 @@ fn limits() -> Limits {
     Limits {
         max_connections: 8,
         evicts_unauthenticated: false,
+        keeps_idle_connections: false,
         handshake_timeout: Duration::from_secs(60),
         header_timeout: Duration::from_secs(60),
         max_connection_age: Duration::from_secs(60),

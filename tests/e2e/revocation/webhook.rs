@@ -1,9 +1,12 @@
 //! Revocation at a real API server that calls the issuer's authorization webhook for every request.
 
+use std::io::{Read as _, Write as _};
 use std::time::{Duration, Instant};
 
 use harness::client::cert_client::CertClient;
 use harness::kubernetes::cluster::{Cluster, revocation};
+use harness::net::pki::TestCa;
+use harness::net::tls;
 use harness::operator::Operator;
 use harness::system::process::until;
 use harness::system::test_dirs::TestDirs;
@@ -435,4 +438,36 @@ fn revocation_commands_require_rbac_permission() {
             .run(&["revoke", flag, value])
             .expect_refused(&["nothing was revoked", reason]);
     }
+}
+
+/// A call that is sent while its connection closes is lost, and RBAC alone then decides.
+#[test]
+fn idle_connection_of_an_api_server_outlasts_an_anonymous_one() {
+    let client_ca = TestCa::new("API servers of the test");
+    let world = World::with_webhooks(&DIRS, "idle", |setup| {
+        let path = setup.dir.join("own-ca.crt");
+        std::fs::write(&path, client_ca.pem()).expect("the file is writable");
+        setup.edit(|config| config["webhooks"]["clients"]["ca"] = json!(path));
+    });
+    let (ca, address) = (world.issuer.webhooks_ca(), world.issuer.webhooks_address());
+
+    let identity = client_ca.client("kube-apiserver", "x");
+    let mut api_server = tls::connect(&ca, Some(&identity), &address);
+    api_server.flush().expect("the handshake succeeds");
+
+    // The second timeout ends well after the API server's would, if they were equally long.
+    for _ in 0..2 {
+        let mut anonymous = tls::connect(&ca, None, &address).sock;
+        assert_eq!(anonymous.read(&mut [0]).expect("the issuer hangs up"), 0);
+    }
+
+    let request = b"GET /v1/authorize HTTP/1.1\r\nHost: localhost\r\n\r\n";
+    let mut status = [0; 12];
+    api_server
+        .write_all(request)
+        .expect("the connection is open");
+    api_server
+        .read_exact(&mut status)
+        .expect("the issuer responds");
+    assert_eq!(&status, b"HTTP/1.1 405");
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use rustls::{AlertDescription, ClientConfig, ClientConnection, RootCertStore, Stream};
+use rustls::{AlertDescription, ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
 use crate::net::http::tls_provider;
 use crate::net::pki::Identity;
@@ -51,15 +51,25 @@ pub fn client_config(ca: &str, identity: Option<&Identity>) -> ClientConfig {
 /// (RFC 8446, section 4.4.2.4), so the alert arrives afterwards. This function sends no data:
 /// unread data would make the server reset the connection, and the alert would be lost.
 pub fn alert(ca: &str, identity: Option<&Identity>, address: &str) -> Option<AlertDescription> {
-    let config = client_config(ca, identity);
-    let name = ServerName::try_from("localhost").expect("a valid server name");
-    let mut tls = ClientConnection::new(Arc::new(config), name).expect("a usable configuration");
-    let mut tcp = TcpStream::connect(address).expect("the server listens");
-    tcp.set_read_timeout(Some(HANG_TIMEOUT))
-        .expect("the timeout is not zero");
-    let error = Stream::new(&mut tls, &mut tcp).read(&mut [0]).err()?;
+    let error = connect(ca, identity, address).read(&mut [0]).err()?;
     match error.get_ref()?.downcast_ref()? {
         rustls::Error::AlertReceived(alert) => Some(*alert),
         _ => None,
     }
+}
+
+/// Opens a connection. The first read, write or flush performs the handshake.
+pub fn connect(
+    ca: &str,
+    identity: Option<&Identity>,
+    address: &str,
+) -> StreamOwned<ClientConnection, TcpStream> {
+    let config = client_config(ca, identity);
+    let name = ServerName::try_from("localhost").expect("a valid server name");
+    let tls = ClientConnection::new(Arc::new(config), name).expect("a usable configuration");
+
+    let tcp = TcpStream::connect(address).expect("the server listens");
+    tcp.set_read_timeout(Some(HANG_TIMEOUT))
+        .expect("the timeout is not zero");
+    StreamOwned::new(tls, tcp)
 }

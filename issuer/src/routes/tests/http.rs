@@ -161,6 +161,7 @@ async fn oversized_request_receives_413() {
     let limits = Limits {
         max_connections: 2,
         evicts_unauthenticated: false,
+        keeps_idle_connections: false,
         handshake_timeout: timeout,
         header_timeout: timeout,
         max_connection_age: timeout,
