@@ -24,7 +24,7 @@ use rustix::net::sockopt;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, OwnedSemaphorePermit, watch};
-use tokio::time::{sleep, timeout, timeout_at};
+use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tower::ServiceExt as _;
@@ -372,18 +372,29 @@ impl ActiveConnection {
             () = cancel_handle.until_idle(|| self.idle_timeout()) => {}
             () = self.proxy_status_changed.notified() => {}
             () = wait_for_stop(self.handler.stopping.clone()) => {
-                // hyper would close a connection that has not read anything yet, losing a request
-                // in transit. Wait for that request only if the connection is new, because
-                // client-go also keeps spare connections that it has never used.
-                let first_request = async {
-                    while cancel_handle.is_unused() {
-                        sleep(Duration::from_millis(5)).await;
-                    }
-                };
-                let deadline = self.opened_at + limits.header_timeout;
-                let _timed_out = timeout_at(deadline, first_request).await;
+                self.wait_for_first_request().await;
             }
         }
+    }
+
+    /// On shutdown, hyper would close a connection that has not read anything yet, and lose a
+    /// request in transit.
+    async fn wait_for_first_request(&self) {
+        let limits = self.handler.limits;
+
+        // client-go keeps spare connections that it has never used. They must not delay a restart.
+        let is_spare =
+            limits.keeps_idle_connections && self.opened_at.elapsed() >= limits.header_timeout;
+        if is_spare {
+            return;
+        }
+
+        let first_request = async {
+            while self.connection.cancel_handle().is_unused() {
+                sleep(Duration::from_millis(5)).await;
+            }
+        };
+        let _timed_out = timeout(limits.header_timeout, first_request).await;
     }
 }
 

@@ -83,6 +83,12 @@ async fn send(stream: &mut TcpStream, request: &str) -> String {
     String::from_utf8(response).unwrap()
 }
 
+async fn skip_time(duration: Duration) {
+    tokio::time::pause();
+    tokio::time::sleep(duration).await;
+    tokio::time::resume();
+}
+
 const GET: &str = "GET / HTTP/1.1\r\nHost: h\r\n\r\n";
 const GET_AND_CLOSE: &str = "GET / HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n";
 
@@ -382,9 +388,7 @@ async fn keeps_idle_connection_that_authenticated_without_certificate() {
     let mut stream = TcpStream::connect(server.address).await.unwrap();
     stream.write_all(GET.as_bytes()).await.unwrap();
     stream.read_exact(&mut [0; 12]).await.unwrap();
-    tokio::time::pause();
-    tokio::time::sleep(Duration::from_secs(60)).await;
-    tokio::time::resume();
+    skip_time(Duration::from_secs(60)).await;
     assert!(
         send(&mut stream, GET_AND_CLOSE)
             .await

@@ -21,12 +21,6 @@ async fn open_connection() -> (TestServer, TcpStream) {
     (server, stream)
 }
 
-async fn skip_time(duration: Duration) {
-    tokio::time::pause();
-    tokio::time::sleep(duration).await;
-    tokio::time::resume();
-}
-
 async fn get_hello(stream: &mut TcpStream) -> String {
     stream.write_all(GET.as_bytes()).await.unwrap();
 

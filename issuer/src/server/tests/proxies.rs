@@ -30,6 +30,7 @@ struct Listener {
     address: SocketAddr,
     roots: RootCertStore,
     config: SharedListenerConfig,
+    stop: Arc<Notify>,
 }
 
 impl Listener {
@@ -45,6 +46,7 @@ impl Listener {
             address: socket.local_addr().unwrap(),
             roots,
             config: Arc::new(ArcSwap::new(ListenerConfig::without_proxies(tls))),
+            stop: Arc::default(),
         };
         listener.set_trusted_proxies(proxy_protocol, terminating);
         let config = Some(Arc::clone(&listener.config));
@@ -54,7 +56,7 @@ impl Listener {
             router,
             limits,
             Workers::none(),
-            pending(),
+            Arc::clone(&listener.stop).notified_owned(),
         ));
         listener
     }
@@ -265,10 +267,28 @@ async fn declines_http2_and_keeps_idle_proxy_connections() {
     assert_eq!(stream.get_ref().1.alpn_protocol(), None);
     stream.write_all(GET.as_bytes()).await.unwrap();
     stream.read_exact(&mut [0; 12]).await.unwrap();
-    tokio::time::pause();
     // AWS ALB's longest idle timeout.
-    tokio::time::sleep(Duration::from_secs(4000)).await;
-    tokio::time::resume();
+    skip_time(Duration::from_secs(4000)).await;
+    assert_eq!(read_final_body(stream, GET_AND_CLOSE).await, "hello");
+}
+
+#[tokio::test]
+async fn shutdown_waits_for_the_first_request_on_an_old_proxy_connection() {
+    let limits = Limits {
+        shutdown_timeout: TEST_TIMEOUT,
+        ..limits()
+    };
+    let listener = Listener::start(hello_router(), limits, UNLISTED, LISTED).await;
+    let stream = listener.connect(b"", &[]).await.unwrap();
+
+    // Once the server has responded on a later connection, it has completed the first handshake.
+    let later_stream = listener.connect(b"", &[]).await.unwrap();
+    read_final_body(later_stream, GET_AND_CLOSE).await;
+    skip_time(Duration::from_mins(10)).await;
+
+    listener.stop.notify_one();
+    skip_time(Duration::from_secs(1)).await;
+
     assert_eq!(read_final_body(stream, GET_AND_CLOSE).await, "hello");
 }
 
