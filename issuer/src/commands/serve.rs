@@ -45,6 +45,8 @@ const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum age of a connection. Authenticated gateway connections and those from a terminating
 /// proxy are exempt.
 const MAX_CONNECTION_AGE: Duration = Duration::from_secs(5 * 60);
+/// Each API server keeps up to 25 idle connections, which must leave room for the other servers.
+const MIN_WEBHOOK_CONNECTIONS: usize = 256;
 /// How long shutdown waits for queued notifications.
 const NOTIFICATION_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -248,6 +250,7 @@ impl Replica {
         if let (Some(listener), Some(tls)) = (listeners.webhooks, targets.webhook_tls) {
             let router = routes::webhooks_router(app.clone());
             let limits = Limits {
+                max_connections: limits.max_connections.max(MIN_WEBHOOK_CONNECTIONS),
                 keeps_idle_connections: true,
                 ..limits
             };

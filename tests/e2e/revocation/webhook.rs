@@ -1,11 +1,11 @@
 //! Revocation at a real API server that calls the issuer's authorization webhook for every request.
 
-use std::io::{Read as _, Write as _};
+use std::io::{Read, Write};
 use std::time::{Duration, Instant};
 
 use harness::client::cert_client::CertClient;
 use harness::kubernetes::cluster::{Cluster, revocation};
-use harness::net::pki::TestCa;
+use harness::net::pki::{Identity, TestCa};
 use harness::net::tls;
 use harness::operator::Operator;
 use harness::system::process::until;
@@ -443,15 +443,9 @@ fn revocation_commands_require_rbac_permission() {
 /// A call that is sent while its connection closes is lost, and RBAC alone then decides.
 #[test]
 fn idle_connection_of_an_api_server_outlasts_an_anonymous_one() {
-    let client_ca = TestCa::new("API servers of the test");
-    let world = World::with_webhooks(&DIRS, "idle", |setup| {
-        let path = setup.dir.join("own-ca.crt");
-        std::fs::write(&path, client_ca.pem()).expect("the file is writable");
-        setup.edit(|config| config["webhooks"]["clients"]["ca"] = json!(path));
-    });
+    let (world, identity) = start_with_webhook_client("idle", 1024);
     let (ca, address) = (world.issuer.webhooks_ca(), world.issuer.webhooks_address());
 
-    let identity = client_ca.client("kube-apiserver", "x");
     let mut api_server = tls::connect(&ca, Some(&identity), &address);
     api_server.flush().expect("the handshake succeeds");
 
@@ -461,12 +455,47 @@ fn idle_connection_of_an_api_server_outlasts_an_anonymous_one() {
         assert_eq!(anonymous.read(&mut [0]).expect("the issuer hangs up"), 0);
     }
 
+    assert_issuer_responds(api_server);
+}
+
+#[test]
+fn small_connection_limit_leaves_room_for_several_api_servers() {
+    let (world, identity) = start_with_webhook_client("small-limit", 16);
+    let (ca, address) = (world.issuer.webhooks_ca(), world.issuer.webhooks_address());
+
+    // Three API servers keep up to 25 idle connections each.
+    let mut connections = Vec::new();
+    for _ in 0..75 {
+        let mut connection = tls::connect(&ca, Some(&identity), &address);
+        connection.flush().expect("the handshake succeeds");
+        connections.push(connection);
+    }
+
+    connections.into_iter().for_each(assert_issuer_responds);
+}
+
+/// Starts an issuer, and returns a certificate with which the test can act as an API server.
+fn start_with_webhook_client(name: &'static str, max_connections: usize) -> (World, Identity) {
+    let client_ca = TestCa::new("API servers of the test");
+    let world = World::with_webhooks(&DIRS, name, |setup| {
+        let path = setup.dir.join("own-ca.crt");
+        std::fs::write(&path, client_ca.pem()).expect("the file is writable");
+        setup.edit(|config| {
+            config["webhooks"]["clients"]["ca"] = json!(path);
+            config["limits"]["maxConnections"] = json!(max_connections);
+        });
+    });
+    (world, client_ca.client("kube-apiserver", "x"))
+}
+
+fn assert_issuer_responds(mut connection: impl Read + Write) {
     let request = b"GET /v1/authorize HTTP/1.1\r\nHost: localhost\r\n\r\n";
-    let mut status = [0; 12];
-    api_server
+    connection
         .write_all(request)
         .expect("the connection is open");
-    api_server
+
+    let mut status = [0; 12];
+    connection
         .read_exact(&mut status)
         .expect("the issuer responds");
     assert_eq!(&status, b"HTTP/1.1 405");
