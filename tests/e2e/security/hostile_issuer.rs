@@ -6,6 +6,7 @@ use std::time::Duration;
 use harness::client::machine::{CommandOutput, Machine};
 use harness::issuer::interceptor::Interceptor;
 use harness::issuer::{Issuer, IssuerSetup};
+use harness::system::paths::unix_time;
 use harness::system::process::{until, within};
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;
@@ -52,6 +53,14 @@ impl Fixture {
 
     fn browser_opens(&self) -> usize {
         self.alice.opened_urls().len()
+    }
+
+    fn certificate_requests(&self) -> usize {
+        self.interceptor
+            .recorded()
+            .iter()
+            .filter(|request| request.line == CERTIFICATE_REQUEST)
+            .count()
     }
 
     fn set_clock_hours_ago(&self, hours: i64) {
@@ -253,18 +262,39 @@ fn forced_login_cannot_switch_accounts() {
 }
 
 #[test]
-fn wrong_server_time_affects_only_its_issuer() {
-    let fixture = Fixture::new("time");
-    fixture.set_clock_hours_ago(3);
-
-    for time in [
-        json!("2026-01-01T00:00:00Z"),
-        json!("2027-09-01T00:00:00Z"),
+fn invalid_server_time_affects_only_its_issuer() {
+    let times = [
+        days_from_now(-400),
+        days_from_now(400),
         json!("9999-12-31T23:59:59Z"),
         json!("yesterday"),
         Value::Null,
         json!(7),
-    ] {
+    ];
+    assert_times_affect_only_their_issuer("invalid-time", &times);
+}
+
+#[test]
+fn server_time_in_the_past_affects_only_its_issuer() {
+    assert_times_affect_only_their_issuer("past-time", &[days_from_now(-240)]);
+}
+
+#[test]
+fn server_time_in_the_future_affects_only_its_issuer() {
+    assert_times_affect_only_their_issuer("future-time", &[days_from_now(240)]);
+}
+
+fn days_from_now(days: i64) -> Value {
+    let now = OffsetDateTime::from_unix_timestamp(unix_time()).expect("a valid time");
+    let time = now + time::Duration::days(days);
+    json!(time.format(&Rfc3339).expect("the time can be formatted"))
+}
+
+fn assert_times_affect_only_their_issuer(name: &'static str, times: &[Value]) {
+    let fixture = Fixture::new(name);
+    fixture.set_clock_hours_ago(3);
+
+    for time in times {
         let server_time = time.clone();
         fixture
             .interceptor
@@ -275,7 +305,9 @@ fn wrong_server_time_affects_only_its_issuer() {
 
         // The request to the hostile issuer may succeed or fail, but an error must include a next
         // step.
+        let earlier_requests = fixture.certificate_requests();
         let run = fixture.get_hostile_credential();
+        assert!(fixture.certificate_requests() > earlier_requests, "{time}");
         assert!(
             run.ok || run.stderr.contains("next: "),
             "{time}: {}",
@@ -284,10 +316,6 @@ fn wrong_server_time_affects_only_its_issuer() {
         fixture.expect_honest_works("one issuer's wrong time does not affect the other cluster");
         assert_eq!(fixture.browser_opens(), 1, "{time}");
     }
-    assert!(
-        fixture.world.idp.stats().refreshes() <= 2,
-        "a wrong time does not trigger a refresh"
-    );
 
     fixture
         .interceptor
@@ -298,6 +326,9 @@ fn wrong_server_time_affects_only_its_issuer() {
         1,
         "access recovers without a login"
     );
+
+    // The ID token was due for one refresh. A time in the future makes the new one look old too.
+    assert!(fixture.world.idp.stats().refreshes() <= 2);
 }
 
 #[test]
@@ -318,13 +349,7 @@ fn hanging_issuer_does_not_block_other_clusters() {
         .spawn()
         .expect("the plugin starts");
     until("the hostile issuer has received the request", || {
-        let requests = fixture
-            .interceptor
-            .recorded()
-            .iter()
-            .filter(|request| request.line == CERTIFICATE_REQUEST)
-            .count();
-        requests == 2
+        fixture.certificate_requests() == 2
     });
 
     fixture.expect_honest_works("the session is not locked while a command waits for an issuer");
