@@ -6,6 +6,7 @@ mod proxies;
 mod proxy_protocol;
 mod stream_reset;
 mod tls;
+mod unread_body;
 
 use std::collections::VecDeque;
 use std::future::Future;

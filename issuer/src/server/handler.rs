@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use axum::Router;
+use axum::body::Body;
 use axum::http::header::{CACHE_CONTROL, CONNECTION, COOKIE, DATE};
 use axum::http::{HeaderValue, Request, StatusCode, Version};
 use axum::response::{IntoResponse as _, Response};
@@ -33,6 +34,7 @@ use super::connection::{CancelHandle, Connection};
 use super::proxies::BodySlots;
 use super::stream_reset::StreamExecutor;
 use super::tls::{ClientCertificate, common_name};
+use super::unread_body::UnreadBody;
 use super::{
     ClientName, Limits, ListenerConfig, RemoteAddr, SharedListenerConfig, proxy_protocol,
     wait_for_stop,
@@ -277,10 +279,25 @@ impl ActiveConnection {
         http
     }
 
-    async fn respond(
-        self: Arc<Self>,
-        mut request: Request<Incoming>,
-    ) -> Result<Response, Infallible> {
+    async fn respond(self: Arc<Self>, request: Request<Incoming>) -> Result<Response, Infallible> {
+        if request.version() >= Version::HTTP_2 {
+            return self.route(request.map(Body::new)).await.map(finish);
+        }
+
+        let (request, unread_body) = UnreadBody::track(request);
+        let mut response = self.route(request).await?;
+
+        let stays_open = response.status() == StatusCode::SWITCHING_PROTOCOLS
+            || (unread_body.discard().await && self.is_reusable());
+        if !stays_open {
+            response
+                .headers_mut()
+                .insert(CONNECTION, HeaderValue::from_static("close"));
+        }
+        Ok(finish(response))
+    }
+
+    async fn route(&self, mut request: Request<Body>) -> Result<Response, Infallible> {
         // Postpone the idle timeout. On a user's authenticated connection, the gateway does this
         // once it has authorized the request.
         if self.peer.is_terminating_proxy || !self.connection.cancel_handle().is_authenticated() {
@@ -288,9 +305,7 @@ impl ActiveConnection {
         }
 
         if exceeds_header_limits(&request) {
-            return Ok(finish(
-                StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE.into_response(),
-            ));
+            return Ok(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE.into_response());
         }
 
         let client = self.client_address(&request);
@@ -305,14 +320,7 @@ impl ActiveConnection {
             request.extensions_mut().insert(name.clone());
         }
 
-        let is_http1 = request.version() < Version::HTTP_2;
-        let mut response = self.handler.router.clone().oneshot(request).await?;
-        if is_http1 && !self.is_reusable() && response.status() != StatusCode::SWITCHING_PROTOCOLS {
-            response
-                .headers_mut()
-                .insert(CONNECTION, HeaderValue::from_static("close"));
-        }
-        Ok(finish(response))
+        self.handler.router.clone().oneshot(request).await
     }
 
     /// Whether the client may send another request after the current response.
@@ -340,7 +348,7 @@ impl ActiveConnection {
     /// Returns the address of the request's client. Uses the current list of trusted proxies,
     /// because a proxy's connection can stay open across configuration reloads. If the peer has
     /// joined or left that list, this also starts draining the connection.
-    fn client_address(&self, request: &Request<Incoming>) -> SocketAddr {
+    fn client_address(&self, request: &Request<Body>) -> SocketAddr {
         let config = self.handler.tls.as_ref().map(|tls| tls.load());
         let peer = self.peer.address;
         let proxy = config
@@ -430,7 +438,7 @@ fn enable_tcp_keepalive(stream: &TcpStream) -> rustix::io::Result<()> {
 
 /// Enforces the limits that hyper does not. HTTP/2 allows any number of headers, each of which uses
 /// more memory than its size on the wire. The HTTP/1.1 buffer can grow to twice its maximum size.
-fn exceeds_header_limits(request: &Request<Incoming>) -> bool {
+fn exceeds_header_limits(request: &Request<Body>) -> bool {
     let headers = request.headers();
     let cookie_count = headers.get_all(COOKIE).iter().take(MAX_COOKIES).count();
     let size: usize = headers

@@ -2,6 +2,7 @@
 
 mod idle_connections;
 mod proxies;
+mod unread_bodies;
 
 use std::time::Instant;
 

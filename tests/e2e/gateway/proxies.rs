@@ -1,8 +1,8 @@
 //! The gateway behind proxies: client addresses, separate CAs, and users who share a proxy's
 //! connections. `pods/proxies.rs` runs kubectl's commands through each proxy.
 
-use std::fs;
 use std::time::Instant;
+use std::{fs, thread};
 
 use harness::client::machine::Machine;
 use harness::net::http::{Http, runtime};
@@ -291,6 +291,35 @@ fn revocation_spares_others_in_a_connection_pool() {
             false,
         );
     }
+}
+
+#[test]
+#[ignore = "tools: needs Traefik"]
+fn refused_writes_do_not_fail_others_in_a_connection_pool() {
+    let proxy = IngressConfig::new(Product::Traefik, Mode::Terminate);
+    let (world, ingress) = World::behind_ingress(&DIRS, "refused-writes", proxy);
+    let token = bearer_token(&world, "pool-writer");
+
+    let http = &world.issuer.http;
+    let url = format!("https://localhost:{}{REVIEWS}", ingress.port);
+    let review = json!({"apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview"});
+    let status = |headers: &[(&str, &str)], padding: usize| {
+        let body = format!("{review}{}", " ".repeat(padding));
+        let response = http.send("POST", &url, headers, body.into());
+        response.expect("a response").status
+    };
+
+    // A request meets a closing connection only if several clients compete for the pool.
+    thread::scope(|scope| {
+        for _ in 0..8 {
+            scope.spawn(|| {
+                for padding in (0..500_000).step_by(10_000) {
+                    assert_eq!(status(&[JSON], padding), 401);
+                    assert_eq!(status(&[JSON, ("authorization", &token)], 0), 201);
+                }
+            });
+        }
+    });
 }
 
 #[test]
