@@ -288,7 +288,7 @@ impl ActiveConnection {
         let mut response = self.route(request).await?;
 
         let stays_open = response.status() == StatusCode::SWITCHING_PROTOCOLS
-            || (unread_body.discard().await && self.is_reusable());
+            || (unread_body.discard(&self.handler.stopping).await && self.is_reusable());
         if !stays_open {
             response
                 .headers_mut()

@@ -15,8 +15,10 @@ use axum::http::header::EXPECT;
 use futures_util::TryStreamExt as _;
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::{Frame, Incoming, SizeHint};
-use tokio::time::{Instant, timeout_at};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until};
 
+use super::wait_for_stop;
 use crate::sync::lock;
 
 /// The maximum number of bytes to discard. The API server accepts objects of up to 3 MiB.
@@ -43,21 +45,28 @@ impl UnreadBody {
     }
 
     /// Returns whether the body has ended. If it has not, the response must close the connection.
-    pub(super) async fn discard(self) -> bool {
+    pub(super) async fn discard(self, stopping: &watch::Receiver<bool>) -> bool {
         if self.body.is_end_stream() {
             return true;
         }
 
         // A pod can respond while an upload to it continues.
         let is_in_use = Arc::strong_count(&self.body.0) > 1;
-        // Reading would ask a client that waits for `100 Continue` to send a body that nobody needs.
-        if is_in_use || self.expects_continue {
+        let is_too_large = self.body.size_hint().lower() > MAX_LEN as u64;
+        if is_in_use || is_too_large {
             return false;
         }
 
         let chunks = Limited::new(self.body, MAX_LEN).into_data_stream();
         let read_all = chunks.try_for_each(|_chunk| async { Ok(()) });
-        matches!(timeout_at(self.deadline, read_all).await, Ok(Ok(())))
+        tokio::select! {
+            biased;
+            result = read_all => result.is_ok(),
+            // While this waits, hyper would send `100 Continue` for a body that nobody needs.
+            () = async {}, if self.expects_continue => false,
+            () = sleep_until(self.deadline) => false,
+            () = wait_for_stop(stopping.clone()) => false,
+        }
     }
 }
 

@@ -1,8 +1,11 @@
 //! A connection survives a request whose body is not read, unless the response announces its close.
 
+use tokio::task::spawn_blocking;
+
 use super::*;
 
 const MIB: usize = 1024 * 1024;
+const CHUNKED: &str = "Transfer-Encoding: chunked";
 
 /// Starts a server, and sends it the head of a request. `/` refuses the request without reading it.
 async fn start_post(path: &str, headers: &str) -> (TestServer, TcpStream) {
@@ -15,6 +18,23 @@ async fn start_post(path: &str, headers: &str) -> (TestServer, TcpStream) {
     let head = format!("POST {path} HTTP/1.1\r\nHost: h\r\n{headers}\r\n\r\n");
     stream.write_all(head.as_bytes()).await.unwrap();
     (server, stream)
+}
+
+fn chunked(body: &str) -> String {
+    format!("{:x}\r\n{body}\r\n0\r\n\r\n", body.len())
+}
+
+/// Asserts that the server refuses the request without waiting for a timer.
+async fn assert_refuses_at_once(stream: &mut TcpStream) {
+    // A paused clock does not advance while a blocking task runs.
+    tokio::time::pause();
+    let (_sender, receiver) = std::sync::mpsc::channel::<()>();
+    let watchdog = spawn_blocking(move || receiver.recv_timeout(Duration::from_secs(60)));
+
+    tokio::select! {
+        () = assert_announces_close(stream, 405) => {}
+        _ = watchdog => panic!("the server waits for the body"),
+    }
 }
 
 async fn read_head(stream: &mut TcpStream) -> String {
@@ -34,14 +54,14 @@ async fn assert_announces_close(stream: &mut TcpStream, status: u16) {
 #[tokio::test]
 async fn connection_is_reusable_after_a_complete_body() {
     let plain = "x".repeat(MIB);
-    let chunked = format!("{MIB:x}\r\n{plain}\r\n0\r\n\r\n");
+    let chunked = chunked(&plain);
     let length = format!("Content-Length: {MIB}");
 
     for (path, header, body, status) in [
         ("/", &*length, &plain, 405),
-        ("/", "Transfer-Encoding: chunked", &chunked, 405),
+        ("/", CHUNKED, &chunked, 405),
         ("/read", &*length, &plain, 200),
-        ("/read", "Transfer-Encoding: chunked", &chunked, 200),
+        ("/read", CHUNKED, &chunked, 200),
     ] {
         let (_server, mut stream) = start_post(path, header).await;
         stream.write_all(body.as_bytes()).await.unwrap();
@@ -61,12 +81,44 @@ async fn stops_waiting_for_a_stalled_body() {
 
 #[tokio::test]
 async fn discards_at_most_4_mib() {
-    let body = vec![b'x'; 4 * MIB + 1];
-    let (_server, mut stream) = start_post("/", &format!("Content-Length: {}", body.len())).await;
+    let (_server, mut stream) = start_post("/", CHUNKED).await;
 
-    stream.write_all(&body).await.unwrap();
+    let body = chunked(&"x".repeat(4 * MIB + 1));
+    stream.write_all(body.as_bytes()).await.unwrap();
 
     assert_announces_close(&mut stream, 405).await;
+}
+
+#[tokio::test]
+async fn does_not_wait_for_a_body_that_is_declared_too_large() {
+    let (_server, mut stream) = start_post("/", "Content-Length: 1000000000").await;
+
+    assert_refuses_at_once(&mut stream).await;
+}
+
+#[tokio::test]
+async fn shutdown_does_not_wait_for_a_stalled_body() {
+    let (server, mut stream) = start_post("/", "Content-Length: 1").await;
+    // The server accepts connections in order.
+    let mut later_stream = TcpStream::connect(server.address).await.unwrap();
+    send(&mut later_stream, GET_AND_CLOSE).await;
+
+    server.stop.send(()).unwrap();
+    skip_time(Duration::from_secs(1)).await;
+
+    assert_refuses_at_once(&mut stream).await;
+}
+
+#[tokio::test]
+async fn connection_is_reusable_after_100_continue() {
+    let headers = format!("{CHUNKED}\r\nExpect: 100-continue");
+    let (_server, mut stream) = start_post("/read", &headers).await;
+    assert!(read_head(&mut stream).await.starts_with("HTTP/1.1 100"));
+
+    stream.write_all(chunked("x").as_bytes()).await.unwrap();
+
+    assert!(read_head(&mut stream).await.starts_with("HTTP/1.1 200"));
+    assert!(send(&mut stream, GET_AND_CLOSE).await.ends_with("hello"));
 }
 
 #[tokio::test]
