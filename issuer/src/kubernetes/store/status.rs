@@ -134,6 +134,12 @@ impl ReplicaView<'_> {
             );
             let similar_names = self.seen.similar_names(target);
             if !similar_names.is_empty() {
+                // A replica that knows no similar name may have written first.
+                let lists_no_names = |old: &Condition| old.message.len() <= message.len();
+                if old.condition(ACCEPTED).is_some_and(lists_no_names) {
+                    draft.remove(ACCEPTED);
+                }
+
                 message += &format!(" Similar names: {}.", similar_names.join(", "));
             } else if !draft.is_changed {
                 delay = STAGGER;

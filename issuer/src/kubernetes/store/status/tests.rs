@@ -278,6 +278,23 @@ fn similar_names_are_only_a_note() {
 }
 
 #[test]
+fn similar_names_are_listed_whichever_replica_writes_first() {
+    for (names, listed) in [
+        (["carol", "dana"], "dana"),
+        (["dana", "carol"], "dana"),
+        (["dana", "idp:dan.smith"], "dana"),
+    ] {
+        let mut fixture = Fixture::block("dan");
+        for (replica, name) in names.into_iter().enumerate() {
+            fixture.see(replica, name, name, NOW);
+        }
+
+        let note = format!("Not seen here since 2026-09-14T14:13:20Z. Similar names: {listed}.");
+        assert_eq!(fixture.verdict(), Verdict::NotSeen(note));
+    }
+}
+
+#[test]
 fn forgets_users_after_a_week() {
     let mut fixture = Fixture::block("bob");
     fixture.see(0, "bob", "a", NOW.add_seconds(-WEEK));
