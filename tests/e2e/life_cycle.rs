@@ -17,7 +17,7 @@ use harness::system::test_dirs::TestDirs;
 use installation::{Installation, in_terminal, upgrade_commands};
 use serde_json::{Value, json};
 
-use crate::deploy::manual::{VALUES_FILE, block_with};
+use crate::deploy::manual::{BY_HAND_PAGE, VALUES_FILE, block_with};
 
 static DIRS: TestDirs = TestDirs::new("life_cycle");
 
@@ -152,15 +152,15 @@ fn rotate_keys(installation: &Installation) {
 }
 
 fn replace_client_ca(installation: &Installation) {
-    for step in steps::<3>("docs/keys.md", "### Client CA") {
+    for step in steps::<3>(BY_HAND_PAGE, "## Client CA") {
         replace_keys_without_outage(installation, &step);
     }
     assert_only_new_key_remains(installation, "ca.crt");
 }
 
 fn replace_marker_key(installation: &Installation) {
-    let [trust, sign, remove] = steps("docs/keys.md", "### Marker key");
-    let example = code_blocks("docs/keys.md", "yaml")
+    let [trust, sign, remove] = steps(BY_HAND_PAGE, "## Marker key");
+    let example = code_blocks(BY_HAND_PAGE, "yaml")
         .into_iter()
         .find(|block| block.contains("marker:"))
         .expect("an example");
@@ -169,7 +169,7 @@ fn replace_marker_key(installation: &Installation) {
     // No replica reloads yet, because the configuration does not name the new entry.
     installation.run_twice(&format!(
         "{}\n{trust}",
-        block_with("docs/keys.md", "install_keys()")
+        block_with(BY_HAND_PAGE, "install_keys()")
     ));
     installation.edit_values(|values| values["config"] = both_keys["config"].clone());
     installation.run_twice(&upgrade_commands());
@@ -184,7 +184,7 @@ fn replace_marker_key(installation: &Installation) {
 }
 
 fn replace_serving_ca(installation: &mut Installation) {
-    let [publish, new_kit, switch, remove] = steps("docs/keys.md", "### Serving certificate");
+    let [publish, new_kit, switch, remove] = steps(BY_HAND_PAGE, "## Serving certificate");
     replace_keys_without_outage(installation, &publish);
     installation.set_up_users();
     installation.assert_guarantees("trusting both serving CAs");

@@ -14,7 +14,7 @@ use harness::system::test_dirs::TestDirs;
 use serde_json::json;
 
 use super::helm::{prepare, set_up_user};
-use super::manual::block_with;
+use super::manual::{BY_HAND_PAGE, block_with};
 use super::release::extract_chart;
 use super::rotation::{CHECK, Clients, entry, rotation, skip_overlap};
 use crate::assertions::assert_contains;
@@ -157,7 +157,7 @@ const CURRENT_KEYS: &str = r#"
 #[test]
 #[ignore = "tools: needs jq"]
 fn prepared_keys_keep_the_algorithm_unless_the_operator_chooses_one() {
-    for page in ["docs/keys.md", "docs/outside-the-cluster.md"] {
+    for page in [BY_HAND_PAGE, "docs/outside-the-cluster.md"] {
         let recipe = block_with(page, "install_keys()").replace("/etc/gatepass", "current");
         let script = format!("{CURRENT_KEYS}{recipe}\nopenssl x509 -noout -text -in new/ca.crt");
 

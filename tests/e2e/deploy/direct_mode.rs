@@ -408,7 +408,7 @@ fn documented_steps_work_from_install_to_removal() {
     assert_break_glass_gives_access(&walkthrough.alice);
 
     walkthrough.control_plane.remove_gatepass();
-    let published = walkthrough.run_section(PAGE, "Remove a CA");
+    let published = walkthrough.run_section("docs/api-server-cas.md", "Remove a CA");
     assert_eq!(published.matches("subject=").count(), 1, "{published}");
 
     walkthrough.run_section("docs/uninstalling.md", "Remove Gatepass");

@@ -34,6 +34,7 @@ const PRELUDE: &str = r#"
 
 const CRDS: &str = "crd revocations.gatepass.dev sudorequests.gatepass.dev";
 
+pub(crate) const BY_HAND_PAGE: &str = "docs/rotating-keys-by-hand.md";
 pub(crate) const VALUES_FILE: &str = "gatepass-values.yaml";
 
 pub(super) fn write_quick_start_values(dir: &Path) -> PathBuf {

@@ -15,7 +15,7 @@ use harness::system::process::{until, write_atomically};
 use harness::system::terminal::Terminal;
 use serde_json::{Value, json};
 
-use crate::deploy::manual::{VALUES_FILE, block_with};
+use crate::deploy::manual::{BY_HAND_PAGE, VALUES_FILE, block_with};
 
 const PORT: u16 = 30_443;
 
@@ -188,7 +188,7 @@ impl Installation {
         };
         let before: Vec<_> = pods.lines().map(reloads).collect();
 
-        let prepare = block_with("docs/keys.md", "install_keys()");
+        let prepare = block_with(BY_HAND_PAGE, "install_keys()");
         let output = self.run_twice(&format!("{prepare}\n{step}"));
         for (pod, count) in pods.lines().zip(before) {
             until("the replica has reloaded", || reloads(pod) > count);
