@@ -422,7 +422,7 @@ fn approval_requires_genuine_form_and_fresh_login() {
     // Simulate an attacker who removed `prompt` and `max_age` from the login URL, so that the
     // provider reuses an old login.
     fixture.idp.set(&json!({"tamper": {"authorization_code": {
-        "auth_time": harness::system::paths::unix_time() - 600,
+        "auth_time": harness::system::clock::unix_time() - 600,
     }}}));
     ben.press("Approve")
         .log_in("ben")

@@ -14,7 +14,8 @@ use crate::kubernetes::cluster::Cluster;
 use crate::net::http::{Http, free_port};
 use crate::net::pki::TestCa;
 use crate::signers::pkcs11::Pkcs11Token;
-use crate::system::paths::{asset, code_blocks, signer_program};
+use crate::system::markdown::code_blocks;
+use crate::system::paths::{asset, signer_program};
 use crate::system::process::{
     ManagedProcess, StopSignal, combined_output, until, write_atomically,
 };

@@ -4,6 +4,7 @@
 pub mod clock;
 pub mod kernel_keyring;
 pub mod leaks;
+pub mod markdown;
 pub mod memory;
 pub mod netns;
 pub mod optional;

@@ -11,7 +11,7 @@ use harness::issuer::findings::findings_for;
 use harness::issuer::{Issuer, IssuerSetup};
 use harness::kubernetes::cluster::Cluster;
 use harness::net::http::{Http, HttpResponse, wait_until_closed};
-use harness::system::paths::unix_time;
+use harness::system::clock::unix_time;
 use harness::system::process::until;
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;

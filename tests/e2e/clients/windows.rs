@@ -6,7 +6,7 @@ use harness::break_glass::participant::{KeyKind, Participant};
 use harness::break_glass::quorum::{OPEN_ARGS, Quorum, verification_words};
 use harness::kubernetes::cluster::base64;
 use harness::net::pki::TestCa;
-use harness::system::paths::unix_time;
+use harness::system::clock::unix_time;
 use harness::system::process::until;
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;

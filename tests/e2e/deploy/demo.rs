@@ -3,8 +3,8 @@
 use std::process::Command;
 
 use harness::client::machine::Store;
+use harness::system::clock::unix_time;
 use harness::system::panics::CheckedOutput as _;
-use harness::system::paths::unix_time;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 

@@ -4,8 +4,9 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use harness::system::markdown::code_blocks;
 use harness::system::panics::CheckedOutput as _;
-use harness::system::paths::{binary, code_blocks};
+use harness::system::paths::binary;
 use harness::system::process::combined_output;
 use harness::system::test_dirs::TestDirs;
 use serde_json::{Value, json};

@@ -301,7 +301,7 @@ fn direct_mode_notes_configure_revocation_webhook() {
     let url = &Node::shared().url;
     let release = prepare("direct", 30_445);
     let values = DIRS.dir("direct-values").join("values.yaml");
-    let blocks = harness::system::paths::code_blocks("docs/direct-mode.md", "yaml");
+    let blocks = harness::system::markdown::code_blocks("docs/direct-mode.md", "yaml");
     fs::write(&values, &blocks[0]).expect("the test directory is writable");
     let command = block_with("docs/direct-mode.md", "helm install")
         .replace("--namespace gatepass", "--namespace direct")

@@ -7,8 +7,9 @@ use std::process::Command;
 
 use harness::kubernetes::cluster::Cluster;
 use harness::net::http::free_port;
+use harness::system::markdown::code_blocks;
 use harness::system::panics::CheckedOutput as _;
-use harness::system::paths::{code_blocks, control_plane, helm_versions, registry, root};
+use harness::system::paths::{control_plane, helm_versions, registry, root};
 use harness::system::process::combined_output;
 use harness::system::test_dirs::TestDirs;
 

@@ -2,8 +2,8 @@
 
 use std::process::Command;
 
+use harness::system::markdown::code_blocks;
 use harness::system::panics::CheckedOutput as _;
-use harness::system::paths::code_blocks;
 use harness::system::process::combined_output;
 use serde_json::{Value, json};
 

@@ -9,7 +9,7 @@ use harness::client::machine::Machine;
 use harness::client::userland::{Package, System, Userland};
 use harness::issuer::Replica;
 use harness::net::addresses::API_SERVER_HOST;
-use harness::system::paths::unix_time;
+use harness::system::clock::unix_time;
 use harness::system::process::{until, write_secret};
 use harness::system::terminal::Terminal;
 use harness::system::test_dirs::TestDirs;

@@ -7,7 +7,8 @@ use std::fs;
 use std::path::Path;
 use std::process::{Command, Output};
 
-use harness::system::paths::{code_blocks, helm_versions, root};
+use harness::system::markdown::code_blocks;
+use harness::system::paths::{helm_versions, root};
 use harness::system::process::combined_output;
 use serde_json::{Value, json};
 

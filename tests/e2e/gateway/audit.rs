@@ -4,7 +4,7 @@ use std::fs;
 use std::process::Command;
 
 use harness::issuer::IssuerSetup;
-use harness::system::paths::code_blocks;
+use harness::system::markdown::code_blocks;
 use harness::system::process::until;
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;

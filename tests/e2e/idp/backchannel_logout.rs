@@ -6,7 +6,7 @@ use gatepass_api::{Code, path};
 use harness::idp::{CLIENT_ID, Idp};
 use harness::issuer::Issuer;
 use harness::issuer::exchange::{IssuerResponse, ManualLogin};
-use harness::system::paths::unix_time;
+use harness::system::clock::unix_time;
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;
 use serde_json::json;

@@ -6,7 +6,7 @@ use harness::client::machine::groups;
 use harness::idp::ci_platform::CiPlatform;
 use harness::issuer::IssuerSetup;
 use harness::issuer::exchange::ManualLogin;
-use harness::system::paths::unix_time;
+use harness::system::clock::unix_time;
 use harness::system::process::until;
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;

@@ -10,7 +10,8 @@ use harness::issuer::exchange::{IssuerResponse, ManualLogin, Request};
 use harness::issuer::{Issuer, IssuerSetup};
 use harness::kubernetes::cluster::base64;
 use harness::net::load_balancer::LoadBalancer;
-use harness::system::paths::{root, unix_time};
+use harness::system::clock::unix_time;
+use harness::system::paths::root;
 use harness::system::test_dirs::TestDirs;
 use serde_json::{Value, json};
 

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use harness::client::machine::Machine;
-use harness::system::paths::unix_time;
+use harness::system::clock::unix_time;
 use harness::system::process::write_atomically;
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;

@@ -3,8 +3,7 @@
 
 use harness::client::machine::{Browser, Machine};
 use harness::net::pki::Identity;
-use harness::system::clock::Clock;
-use harness::system::paths::unix_time;
+use harness::system::clock::{Clock, unix_time};
 use harness::system::process::until;
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;

@@ -5,7 +5,7 @@ use data_encoding::{BASE32_NOPAD, HEXLOWER};
 use harness::client::machine::{Machine, groups};
 use harness::issuer::Issuer;
 use harness::net::pki::openssl_bytes;
-use harness::system::paths::unix_time;
+use harness::system::clock::unix_time;
 use harness::system::process::until;
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;

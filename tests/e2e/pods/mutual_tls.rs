@@ -1,7 +1,8 @@
 //! Mutual TLS between pods, as documented in `docs/pod-certificates.md`.
 
 use harness::net::pki::{TestCa, openssl};
-use harness::system::paths::{code_blocks, nginx};
+use harness::system::markdown::code_blocks;
+use harness::system::paths::nginx;
 use harness::system::process::{combined_output, until};
 use serde_json::{Value, json};
 

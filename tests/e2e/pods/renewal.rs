@@ -11,7 +11,7 @@ use harness::idp::Idp;
 use harness::issuer::IssuerSetup;
 use harness::kubernetes::node::Node;
 use harness::net::http::{Http, free_port};
-use harness::system::paths::unix_time;
+use harness::system::clock::unix_time;
 use harness::system::process::within;
 use harness::system::terminal::Terminal;
 use harness::system::test_dirs::TestDirs;

@@ -8,7 +8,7 @@ use harness::idp::Idp;
 use harness::idp::ci_platform::CiPlatform;
 use harness::issuer::IssuerSetup;
 use harness::kubernetes::cluster::Cluster;
-use harness::system::paths::code_blocks;
+use harness::system::markdown::code_blocks;
 use harness::system::test_dirs::TestDirs;
 use serde_json::{Value, json};
 

@@ -10,7 +10,7 @@ use harness::client::machine::{Machine, kubeconfig};
 use harness::issuer::Issuer;
 use harness::net::http::{Http, HttpResponse, runtime, wait_until_closed};
 use harness::operator::Operator;
-use harness::system::paths::unix_time;
+use harness::system::clock::unix_time;
 use harness::system::process::until;
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;

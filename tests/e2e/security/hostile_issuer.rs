@@ -6,7 +6,7 @@ use std::time::Duration;
 use harness::client::machine::{CommandOutput, Machine};
 use harness::issuer::interceptor::Interceptor;
 use harness::issuer::{Issuer, IssuerSetup};
-use harness::system::paths::unix_time;
+use harness::system::clock::unix_time;
 use harness::system::process::{until, within};
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;

@@ -8,7 +8,7 @@ use harness::issuer::exchange::{ManualLogin, post};
 use harness::issuer::interceptor::{Interceptor, RecordedRequest};
 use harness::issuer::{Issuer, IssuerSetup};
 use harness::net::pki::openssl;
-use harness::system::paths::unix_time;
+use harness::system::clock::unix_time;
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;
 use serde_json::{Value, json};

@@ -14,7 +14,7 @@ use url::form_urlencoded;
 use crate::idp::Provider;
 use crate::net::pki::TestCa;
 use crate::net::server::{listen, serve};
-use crate::system::paths::unix_time;
+use crate::system::clock::unix_time;
 
 /// The bearer token that authenticates a job to GitHub's token endpoint.
 pub const REQUEST_TOKEN: &str = "the-request-token-of-the-job";

@@ -17,7 +17,8 @@ use crate::idp::{CLIENT_ID, Idp, Provider, SCOPES};
 use crate::issuer::Issuer;
 use crate::net::http::Http;
 use crate::net::pki::Identity;
-use crate::system::paths::{asset, program, unix_time};
+use crate::system::clock::unix_time;
+use crate::system::paths::{asset, program};
 
 /// The keys and tokens of one login session.
 pub struct ManualLogin {

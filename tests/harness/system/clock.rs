@@ -1,4 +1,4 @@
-//! Fake clocks based on libfaketime, so that no test has to wait for an expiry.
+//! The real clock, and fake clocks based on libfaketime, so that no test has to wait for an expiry.
 //!
 //! Go programs get the time directly from the kernel and are not affected. That includes the API
 //! server and kubectl. To simulate elapsed time, a test therefore sets the fake clock to the past,
@@ -9,6 +9,20 @@ use std::process::Command;
 
 use crate::system::paths::faketime;
 use crate::system::process::write_atomically;
+
+/// The current time in Unix seconds.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the only place where the harness reads the clock"
+)]
+pub fn unix_time() -> i64 {
+    let since_epoch = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
+    since_epoch
+        .expect("the clock is past 1970")
+        .as_secs()
+        .try_into()
+        .expect("the time fits in an i64")
+}
 
 /// A fake clock, defined as an offset from the real time.
 pub struct Clock {

@@ -1,7 +1,5 @@
 //! Locates the tests' dependencies. If one is missing, the test fails and says how to install it.
-//!
-//! This module also reads environment variables, the real clock, and code blocks in the
-//! documentation.
+//! Environment variables can select other programs.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -36,20 +34,6 @@ pub fn env_var(name: &str) -> Option<OsString> {
 pub fn programs_from_env(variable: &str) -> impl Iterator<Item = PathBuf> {
     let programs = env_var(variable).map(|list| std::env::split_paths(&list).collect::<Vec<_>>());
     programs.into_iter().flatten()
-}
-
-/// The current time in Unix seconds.
-#[expect(
-    clippy::disallowed_methods,
-    reason = "the only place where the harness reads the clock"
-)]
-pub fn unix_time() -> i64 {
-    let since_epoch = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-    since_epoch
-        .expect("the clock is past 1970")
-        .as_secs()
-        .try_into()
-        .expect("the time fits in an i64")
 }
 
 /// The path of a control plane binary. `KUBEBUILDER_ASSETS` takes precedence over the binaries that
@@ -258,22 +242,6 @@ pub fn kubelogin() -> PathBuf {
 
 pub fn haproxy() -> PathBuf {
     require_installed("/usr/sbin/haproxy".into())
-}
-
-/// Returns a document's fenced code blocks in the given language.
-pub fn code_blocks(document: &str, language: &str) -> Vec<String> {
-    let text = std::fs::read_to_string(root().join(document)).expect("the path exists");
-    let opening_fence = format!("```{language}\n");
-    text.split(&opening_fence)
-        .skip(1)
-        .map(|block| {
-            block
-                .split("\n```")
-                .next()
-                .expect("the code block is closed")
-                .to_owned()
-        })
-        .collect()
 }
 
 /// Returns a path under `target/` that only some groups of tests install. `tests/run` names the

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::fs;
 
 use harness::idp::{CLIENT_ID, Idp};
-use harness::system::paths::{code_blocks, root};
+use harness::system::markdown::code_blocks;
+use harness::system::paths::root;
 use serde_json::{Value, json};
 
 pub(super) const PAGE: &str = "docs/migrating-from-kubelogin.md";

@@ -3,7 +3,8 @@
 use std::fs;
 
 use fakes::quorum::Quorum;
-use harness::system::paths::{code_blocks, root};
+use harness::system::markdown::code_blocks;
+use harness::system::paths::root;
 use serde_json::json;
 
 use super::{Rendered, expect_rejected};

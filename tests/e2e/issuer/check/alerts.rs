@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use harness::issuer::Issuer;
 use harness::net::pki::TestCa;
-use harness::system::paths::{root, unix_time};
+use harness::system::clock::unix_time;
+use harness::system::paths::root;
 use harness::system::process::{combined_output, until, write_atomically, write_secret};
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;

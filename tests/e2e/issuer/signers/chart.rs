@@ -11,7 +11,7 @@ use harness::net::addresses::{host_address, node_address};
 use harness::net::http::Http;
 use harness::signers::pkcs11::{PIN, Pkcs11Token, SOFTHSM};
 use harness::signers::{Aws, KeyService, Vault};
-use harness::system::paths::unix_time;
+use harness::system::clock::unix_time;
 use harness::system::process::{until, write_atomically, write_secret};
 use rcgen::{CertificateParams, KeyPair};
 use serde_json::{Value, json};
