@@ -58,8 +58,8 @@ impl ActiveSession {
     pub fn has_shell(&self) -> bool {
         self.open
             .iter()
-            .filter_map(|path| describe_pod_stream(path))
-            .any(|description| description.starts_with("shell"))
+            .filter_map(|path| PodStream::parse(path))
+            .any(|stream| stream.is_shell())
     }
 
     /// Summarizes the open requests, such as `shell in shop/web, 3 watches`.
@@ -67,7 +67,8 @@ impl ActiveSession {
         let mut descriptions: Vec<_> = self
             .open
             .iter()
-            .filter_map(|path| describe_pod_stream(path))
+            .filter_map(|path| PodStream::parse(path))
+            .map(|stream| stream.describe())
             .collect();
         match self.open.len() - descriptions.len() {
             0 => {}
@@ -78,26 +79,93 @@ impl ActiveSession {
     }
 }
 
-fn describe_pod_stream(path: &str) -> Option<String> {
-    let parts: Vec<_> = path.split('/').filter(|part| !part.is_empty()).collect();
-    let [
-        "api",
-        "v1",
-        "namespaces",
-        namespace,
-        "pods",
-        pod,
-        subresource,
-        ..,
-    ] = parts[..]
-    else {
-        return None;
-    };
+/// An open request to a subresource of a pod.
+struct PodStream<'a> {
+    namespace: &'a str,
+    pod: &'a str,
+    subresource: &'a str,
+}
 
-    let label = match subresource {
-        "exec" | "attach" => "shell in",
-        "log" => "log of",
-        _ => "connection to",
-    };
-    Some(format!("{label} {namespace}/{pod}"))
+impl<'a> PodStream<'a> {
+    fn parse(path: &'a str) -> Option<Self> {
+        let parts: Vec<_> = path.split('/').filter(|part| !part.is_empty()).collect();
+        let [
+            "api",
+            "v1",
+            "namespaces",
+            namespace,
+            "pods",
+            pod,
+            subresource,
+            ..,
+        ] = parts[..]
+        else {
+            return None;
+        };
+
+        Some(Self {
+            namespace,
+            pod,
+            subresource,
+        })
+    }
+
+    fn is_shell(&self) -> bool {
+        matches!(self.subresource, "exec" | "attach")
+    }
+
+    fn describe(&self) -> String {
+        let label = match self.subresource {
+            _ if self.is_shell() => "shell in",
+            "log" => "log of",
+            _ => "connection to",
+        };
+        format!("{label} {}/{}", self.namespace, self.pod)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn session_with(open: &[&str]) -> ActiveSession {
+        ActiveSession {
+            user: "alice".into(),
+            session: "1".into(),
+            by: "browser".into(),
+            since: "2026-09-14T14:00:00Z".into(),
+            last_seen: "2026-09-14T14:05:00Z".into(),
+            from: Vec::new(),
+            open: open.iter().map(ToString::to_string).collect(),
+        }
+    }
+
+    #[test]
+    fn only_exec_and_attach_are_shells() {
+        for (path, is_shell) in [
+            ("/api/v1/namespaces/shop/pods/web/exec", true),
+            ("/api/v1/namespaces/shop/pods/web/attach", true),
+            ("/api/v1/namespaces/shop/pods/web/log", false),
+            ("/api/v1/namespaces/shop/pods/web/portforward", false),
+            ("/api/v1/namespaces/shop/pods/web/proxy/exec", false),
+            ("/api/v1/namespaces/shop/pods/exec", false),
+        ] {
+            assert_eq!(session_with(&[path]).has_shell(), is_shell, "{path}");
+        }
+    }
+
+    #[test]
+    fn summary_names_pod_streams_and_counts_watches() {
+        let session = session_with(&[
+            "/api/v1/pods",
+            "/api/v1/namespaces/shop/pods/web/exec",
+            "/api/v1/namespaces/shop/pods/web/log",
+            "/api/v1/namespaces/shop/pods/db/portforward",
+            "/api/v1/nodes",
+        ]);
+        assert_eq!(
+            session.open_in_words(),
+            "shell in shop/web, log of shop/web, connection to shop/db, 2 watches"
+        );
+    }
 }
