@@ -30,6 +30,9 @@ const STAGGER: Duration = Duration::from_secs(1);
 const MAX_SPELLINGS: usize = 10;
 /// A failed probe is added only to revocations up to this age, so that it does not rewrite them all.
 const MAX_WARNING_AGE: Duration = Duration::from_mins(5);
+/// Introduces the similar names in a message. A replica also looks for it in the messages of other
+/// releases, so it must not change.
+const SIMILAR_NAMES_MARKER: &str = "Similar names:";
 
 pub(super) struct ReplicaView<'a> {
     pub(super) seen: &'a Seen,
@@ -135,12 +138,14 @@ impl ReplicaView<'_> {
             let similar_names = self.seen.similar_names(target);
             if !similar_names.is_empty() {
                 // A replica that knows no similar name may have written first.
-                let lists_no_names = |old: &Condition| old.message.len() <= message.len();
+                let lists_no_names = |old: &Condition| {
+                    old.reason == UNKNOWN_NAME && !old.message.contains(SIMILAR_NAMES_MARKER)
+                };
                 if old.condition(ACCEPTED).is_some_and(lists_no_names) {
                     draft.remove(ACCEPTED);
                 }
 
-                message += &format!(" Similar names: {}.", similar_names.join(", "));
+                message += &format!(" {SIMILAR_NAMES_MARKER} {}.", similar_names.join(", "));
             } else if !draft.is_changed {
                 delay = STAGGER;
             }

@@ -295,6 +295,21 @@ fn similar_names_are_listed_whichever_replica_writes_first() {
 }
 
 #[test]
+fn note_of_another_release_is_replaced_only_if_it_lists_no_names() {
+    let own = "Not seen here since 2026-09-14T14:13:20Z. Similar names: dana.";
+    let with_names = "Not seen here since 2026-09-20T08:00:00Z. Similar names: danny.";
+    let without_names = "This replica has not seen the name since 2026-09-20T08:00:00Z.";
+    for (written, expected) in [(with_names, with_names), (without_names, own)] {
+        let mut fixture = Fixture::block("dan");
+        fixture.settle();
+        fixture.object["status"]["conditions"][0]["message"] = written.into();
+
+        fixture.see(0, "dana", "dana", NOW);
+        assert_eq!(fixture.verdict(), Verdict::NotSeen(expected.into()));
+    }
+}
+
+#[test]
 fn forgets_users_after_a_week() {
     let mut fixture = Fixture::block("bob");
     fixture.see(0, "bob", "a", NOW.add_seconds(-WEEK));
