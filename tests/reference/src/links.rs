@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use regex_lite::Regex;
 
-use crate::page::repo_path;
+use crate::page::{read, repo_path};
 
 /// Returns the path and contents of each text file under `dir`, except for build output.
 fn text_files(dir: &Path) -> Vec<(PathBuf, String)> {
@@ -109,6 +109,25 @@ fn cited_pages_exist() {
         }
     }
     assert!(citation_count > 0 && broken.is_empty(), "{broken:#?}");
+}
+
+/// Released programs, charts and alerts keep printing their links after the source has changed.
+#[test]
+fn links_of_releases_resolve() {
+    let list = read("tests/reference/released-links.txt");
+    let links: Vec<_> = list.lines().filter(|line| !line.starts_with('#')).collect();
+    assert!(!links.is_empty());
+
+    let readme = repo_path("README.md");
+    let broken: Vec<_> = links
+        .into_iter()
+        .filter(|link| !resolves(&readme, link))
+        .collect();
+    assert!(
+        broken.is_empty(),
+        "a release prints these links, so keep each page and heading, if only with a pointer to \
+         the new place: {broken:#?}"
+    );
 }
 
 #[test]
