@@ -274,7 +274,7 @@ fn spawn_server(router: Router, webhooks: &Webhooks) -> std::net::SocketAddr {
     let limits = Limits {
         max_connections: 1024,
         evicts_unauthenticated: false,
-        keeps_idle_connections: true,
+        serves_webhooks: true,
         handshake_timeout: Duration::from_secs(10),
         header_timeout: Duration::from_secs(60),
         max_connection_age: Duration::from_secs(3600),

@@ -19,7 +19,8 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use axum::Router;
 pub use connection::{CancelHandle, Connection};
-use handler::ConnectionHandler;
+pub use handler::WEBHOOK_SHUTDOWN_TIME;
+use handler::{ConnectionHandler, MAX_WIDE_WINDOWS};
 use proxies::BodySlots;
 pub use proxies::{TerminatingProxies, TrustedProxies};
 pub use tls::{
@@ -48,14 +49,14 @@ pub struct Limits {
     /// Whether a new connection evicts the oldest unauthenticated one, instead of waiting, when
     /// `max_connections` is reached.
     pub evicts_unauthenticated: bool,
-    /// Whether an idle connection stays open for as long as client-go may reuse it. An API server
-    /// does not retry a webhook call that it sends while the connection closes. Set this only if
-    /// the handshake verifies every client.
-    pub keeps_idle_connections: bool,
+    /// Whether the clients are API servers, which do not retry a webhook call that they send while
+    /// the connection closes. An idle connection then stays open for as long as client-go may reuse
+    /// it, and shutdown asks for a retry. Set this only if the handshake verifies every client.
+    pub serves_webhooks: bool,
     pub handshake_timeout: Duration,
     /// Timeout for reading request headers, which is also the idle timeout between requests.
     /// Connections that use the gateway or come from a TLS-terminating proxy may get longer
-    /// timeouts, as do all connections with `keeps_idle_connections`.
+    /// timeouts, as do all connections with `serves_webhooks`.
     pub header_timeout: Duration,
     /// Maximum lifetime of a connection, unless it has authenticated or comes from a
     /// TLS-terminating proxy. When it is reached, requests in flight get `shutdown_timeout` to
@@ -138,6 +139,7 @@ pub async fn serve(
         handler: ConnectionHandler {
             tls,
             body_slots: BodySlots::default(),
+            window_slots: Arc::new(Semaphore::new(MAX_WIDE_WINDOWS)),
             router,
             limits,
             stopping,

@@ -6,10 +6,12 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use futures_util::future::maybe_done;
 use gatepass_core::policy::revocation::RevocationCache;
 use rustix::io::Errno;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -17,7 +19,7 @@ use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::impersonation_probe::monitor::Monitor;
 use super::{CommandError, io_error, missing_cas};
@@ -36,7 +38,7 @@ use crate::kubernetes::api_server;
 use crate::kubernetes::store::{self, ConnectError, Store};
 use crate::oidc::jwks::JwksSources;
 use crate::routes::{self, Health};
-use crate::server::{self, Limits, Readiness, wait_for_stop};
+use crate::server::{self, Limits, Readiness, WEBHOOK_SHUTDOWN_TIME, wait_for_stop};
 use crate::telemetry::audit::AuditLog;
 use crate::workers::Workers;
 
@@ -210,7 +212,7 @@ impl Replica {
         let limits = Limits {
             max_connections: targets.startup.limits.max_connections,
             evicts_unauthenticated: false,
-            keeps_idle_connections: false,
+            serves_webhooks: false,
             handshake_timeout: READ_TIMEOUT,
             header_timeout: READ_TIMEOUT,
             max_connection_age: MAX_CONNECTION_AGE,
@@ -251,7 +253,7 @@ impl Replica {
             let router = routes::webhooks_router(app.clone());
             let limits = Limits {
                 max_connections: limits.max_connections.max(MIN_WEBHOOK_CONNECTIONS),
-                keeps_idle_connections: true,
+                serves_webhooks: true,
                 ..limits
             };
             spawn_auxiliary(listener, Some(tls), router, limits);
@@ -265,31 +267,39 @@ impl Replica {
             readiness.set(true);
             pending().await
         };
-        let shutdown = async {
-            tokio::select! {
-                () = become_ready => {}
-                () = stop => {}
-            }
-            readiness.set(false);
-            tracing::info!("shutting down: finishing requests in flight");
-        };
-        let limits = Limits {
-            evicts_unauthenticated: true,
-            ..limits
-        };
-        let router = routes::router(app, self.gateway);
-        let tls = Some(targets.tls);
-        server::serve(
+
+        let (stop_clients, clients_stopped) = watch::channel(false);
+        let mut clients = pin!(maybe_done(server::serve(
             listeners.clients,
-            tls,
-            router,
-            limits,
+            Some(targets.tls),
+            routes::router(app, self.gateway),
+            Limits {
+                evicts_unauthenticated: true,
+                ..limits
+            },
             self.workers,
-            shutdown,
-        )
-        .await;
+            wait_for_stop(clients_stopped),
+        )));
+        tokio::select! {
+            () = &mut clients => {}
+            () = become_ready => {}
+            () = stop => {}
+        }
+
+        readiness.set(false);
+        tracing::info!("shutting down: finishing requests in flight");
+        let deadline = Instant::now() + limits.shutdown_timeout;
+        stop_clients.send_replace(true);
+
+        // However slow a client is, the webhooks must have time to stop before the deadline.
+        let head_start = limits
+            .shutdown_timeout
+            .saturating_sub(WEBHOOK_SHUTDOWN_TIME);
+        let _is_still_draining = timeout(head_start, &mut clients).await;
         stop_auxiliary.send_replace(true);
-        while auxiliary.join_next().await.is_some() {}
+
+        let auxiliary_stopped = async { while auxiliary.join_next().await.is_some() {} };
+        let ((), _timed_out) = tokio::join!(clients, timeout_at(deadline, auxiliary_stopped));
     }
 }
 

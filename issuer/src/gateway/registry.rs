@@ -3,7 +3,8 @@
 //!
 //! A WebSocket shell receives the reason, which kubectl prints. A JSON watch that is between two
 //! events receives a last event of type `ERROR`, with the reason in a `Status`. For any other
-//! request, or a client that does not read in time, the stream or its connection is aborted.
+//! request, or a client that does not read in time, the stream or its connection is aborted. See
+//! [`Registration::abort`].
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -221,8 +222,12 @@ impl Registry {
             for group in lock(&user.groups).iter() {
                 let outcome = authorize(&group.credential);
                 for request in &group.requests {
+                    if let Some(reason) = request.overdue_reason() {
+                        request.abort(reason);
+                        continue;
+                    }
+
                     match &outcome {
-                        _ if request.is_overdue() => request.connection.cancel(),
                         Err(denied) => request.close(denied.clone()),
                         Ok(()) if now.since(request.opened_at) >= self.max_age => {
                             request.close(AccessDenied::OpenTooLong)
@@ -299,12 +304,13 @@ impl Registration {
     }
 
     /// Records that the API server has responded. From now on, the request can be stopped only by
-    /// closing its connection.
+    /// aborting it.
     pub(super) fn mark_responded(&self) {
         // If a denial was sent just as the response arrived, the handler will not receive it, so
-        // close the connection instead.
-        if lock(&self.denial_sender).take().is_none() {
-            self.connection.cancel();
+        // abort the request instead.
+        let is_denied = lock(&self.denial_sender).take().is_none();
+        if is_denied && let Some(reason) = self.close_reason() {
+            self.abort(reason);
         }
     }
 
@@ -327,10 +333,10 @@ impl Registration {
         self.closer.get_or_init(Notify::new).notified().await;
     }
 
-    fn is_overdue(&self) -> bool {
-        self.closed
-            .get()
-            .is_some_and(|(_, time)| time.elapsed() >= CLOSE_TIMEOUT)
+    /// Why the request was closed, if it should have ended by now.
+    fn overdue_reason(&self) -> Option<&AccessDenied> {
+        let (reason, time) = self.closed.get()?;
+        (time.elapsed() >= CLOSE_TIMEOUT).then_some(reason)
     }
 
     fn close(&self, denied: AccessDenied) {
@@ -339,8 +345,18 @@ impl Registration {
             return closer.notify_one();
         }
         let sender = lock(&self.denial_sender).take();
-        if sender.is_none_or(|sender| sender.send(denied).is_err()) {
-            self.connection.cancel();
+        if sender.is_none_or(|sender| sender.send(denied.clone()).is_err()) {
+            self.abort(&denied);
+        }
+    }
+
+    /// Closes the whole connection, unless the user's newer requests on it may still be authorized.
+    fn abort(&self, reason: &AccessDenied) {
+        match reason {
+            AccessDenied::OpenTooLong
+            | AccessDenied::LostPermissions
+            | AccessDenied::NotRenewed => self.connection.cancel_request(),
+            _ => self.connection.cancel(),
         }
     }
 }

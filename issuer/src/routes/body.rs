@@ -47,13 +47,6 @@ impl From<Error> for Problem {
     }
 }
 
-/// Reads and discards a body, so that a client that is still sending receives the response instead
-/// of a TCP reset.
-pub(super) async fn drain(mut body: Body, timeout: Duration) {
-    let read_all = async { while let Some(Ok(_)) = body.frame().await {} };
-    let _timed_out = tokio::time::timeout(timeout, read_all).await;
-}
-
 pub(super) async fn read(
     headers: &HeaderMap,
     body: Body,

@@ -45,16 +45,11 @@ impl RequestContext {
         let (parts, body) = request.into_parts();
         let connection = parts.extensions.get::<Connection>().cloned();
         let _body_permit = match &connection {
-            Some(connection) => match connection.acquire_body_permit().await {
-                Some(permit) => Some(permit),
-                None => {
-                    // Free the headers so that they do not use memory while the body is drained.
-                    drop(parts);
-                    body::drain(body, app.body_timeout).await;
-                    let detail = "too many concurrent requests from this client";
-                    return Err(Problem::new(Code::RateLimited, detail));
-                }
-            },
+            Some(connection) => {
+                let detail = "too many concurrent requests from this client";
+                let permit = connection.acquire_body_permit().await;
+                Some(permit.ok_or_else(|| Problem::new(Code::RateLimited, detail))?)
+            }
             None => None,
         };
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
-use futures_util::future::BoxFuture;
+use futures_util::future::{AbortHandle, BoxFuture};
 use gatepass_core::cluster::Cluster;
 use gatepass_core::flows::credential::{CredentialError, GatewayCredential};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
@@ -52,6 +52,8 @@ struct ConnectionState {
     is_credential_changed: AtomicBool,
     /// The connection's slot in the listener's or the gateway's connection limit.
     slot: Mutex<Option<OwnedSemaphorePermit>>,
+    /// See [`Connection::hold_window_slot`].
+    window_slot: Mutex<Option<OwnedSemaphorePermit>>,
     /// A clone of the counter of the user's connections. `None` if the user had no free slot.
     user_slot: Mutex<Option<Arc<()>>>,
     tunnel: Mutex<Option<BoxFuture<'static, ()>>>,
@@ -68,6 +70,9 @@ pub struct CancelHandle {
     is_authenticated: Arc<AtomicBool>,
     uses: Arc<AtomicU64>,
     cancel: watch::Sender<bool>,
+    /// The HTTP/2 stream of the request that the handle came from.
+    stream: Option<AbortHandle>,
+    is_shared: bool,
 }
 
 impl CancelHandle {
@@ -80,6 +85,17 @@ impl CancelHandle {
     /// would not affect a client that has stopped reading. If the connection is
     /// [shared](Connection::is_shared), this aborts only the request that the handle came from.
     pub fn cancel(&self) {
+        if self.is_shared {
+            return self.cancel_request();
+        }
+        self.cancel.send_replace(true);
+    }
+
+    /// Aborts only the request that the handle came from. Over HTTP/1.1, this closes the connection.
+    pub fn cancel_request(&self) {
+        if let Some(stream) = &self.stream {
+            return stream.abort();
+        }
         self.cancel.send_replace(true);
     }
 
@@ -131,6 +147,7 @@ impl Connection {
             credential: Mutex::default(),
             is_credential_changed: AtomicBool::new(false),
             slot: Mutex::new(slot),
+            window_slot: Mutex::default(),
             user_slot: Mutex::new(Some(Arc::default())),
             tunnel: Mutex::default(),
             body_lock: tokio::sync::Mutex::default(),
@@ -149,12 +166,16 @@ impl Connection {
             .for_proxied_request([127, 0, 0, 1].into(), BodySlots::default())
     }
 
-    /// Returns the connection state for one request from a TLS-terminating proxy. Must be called in
-    /// the request's own task.
+    /// Returns the connection state for one request. Must be called in the request's own task.
+    pub(super) fn for_request(&self) -> Self {
+        let mut connection = self.clone();
+        connection.cancel_handle.stream = stream_reset::reset_handle();
+        connection
+    }
+
+    /// Marks a request as one from a TLS-terminating proxy.
     pub(super) fn for_proxied_request(mut self, client: IpAddr, body_slots: BodySlots) -> Self {
-        if let Some(reset) = stream_reset::reset_handle() {
-            self.cancel_handle.cancel = reset;
-        }
+        self.cancel_handle.is_shared = true;
         self.proxied = Some((client, body_slots));
         self
     }
@@ -215,11 +236,17 @@ impl Connection {
         &self.cancel_handle
     }
 
+    /// Holds a permit for wide flow-control windows until the connection authenticates or closes.
+    pub(super) fn hold_window_slot(&self, slot: OwnedSemaphorePermit) {
+        *lock(&self.state.window_slot) = Some(slot);
+    }
+
     /// Exempts the connection from the maximum age, so it stays open while it is
     /// [used](CancelHandle::mark_used). Releases its slot in the listener's connection limit.
     /// Instead, it holds `slot` in the gateway's limit and `user_slot` in the user's limit.
     pub fn mark_authenticated(&self, slot: OwnedSemaphorePermit, user_slot: Arc<()>) {
         *lock(&self.state.slot) = Some(slot);
+        *lock(&self.state.window_slot) = None;
         *lock(&self.state.user_slot) = Some(user_slot);
         self.cancel_handle
             .is_authenticated

@@ -1,77 +1,53 @@
 //! Serves one connection: the PROXY protocol header, the TLS handshake, HTTP, and the tunnel after
 //! an upgrade.
 
+mod closing;
+mod settings;
+
 use std::convert::Infallible;
-use std::future::pending;
 use std::net::SocketAddr;
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::sync::Arc;
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::UNIX_EPOCH;
 
 use axum::Router;
 use axum::body::Body;
-use axum::http::header::{CACHE_CONTROL, CONNECTION, COOKIE, DATE};
+use axum::http::header::{CACHE_CONTROL, CONNECTION, DATE};
 use axum::http::{HeaderValue, Request, StatusCode, Version};
 use axum::response::{IntoResponse as _, Response};
+use closing::SharedStream;
+pub use closing::WEBHOOK_SHUTDOWN_TIME;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use gatepass_core::timestamp::Timestamp;
 use hyper::body::Incoming;
-use hyper::rt::{Sleep, Timer};
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
-use hyper_util::server::conn::auto;
-use rustix::net::sockopt;
+use hyper_util::rt::TokioIo;
+pub(super) use settings::MAX_WIDE_WINDOWS;
+use settings::{IDLE_TIMEOUT, enable_tcp_keepalive, exceeds_header_limits};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
-use tokio::sync::{Notify, OwnedSemaphorePermit, watch};
-use tokio::time::{sleep, timeout};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
+use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
-use tower::ServiceExt as _;
+use tower::{BoxError, ServiceExt as _};
 
 use super::connection::{CancelHandle, Connection};
 use super::proxies::BodySlots;
-use super::stream_reset::StreamExecutor;
 use super::tls::{ClientCertificate, common_name};
 use super::unread_body::UnreadBody;
-use super::{
-    ClientName, Limits, ListenerConfig, RemoteAddr, SharedListenerConfig, proxy_protocol,
-    wait_for_stop,
-};
+use super::{ClientName, Limits, ListenerConfig, RemoteAddr, SharedListenerConfig, proxy_protocol};
 use crate::clock;
-
-/// Maximum total size of a request's headers. The largest header is a gateway token, which contains
-/// up to [`gatepass_api::limit::NAMES`] bytes of group names, encoded in base64.
-const MAX_HEADER_BYTES: usize = 80 * 1024;
-const MAX_HEADER_COUNT: usize = 64;
-/// The number of `Cookie` headers allowed in addition to `MAX_HEADER_COUNT`. Browsers keep at most
-/// this many cookies per domain. Over HTTP/2, each cookie is a separate header, including those of
-/// the parent domain.
-const MAX_COOKIES: usize = 180;
-/// Idle timeout for authenticated connections, and the HTTP/1.1 header timeout for those with a
-/// client certificate. It exceeds client-go's 90 s, so that the client closes the connection first:
-/// a request can be lost if it is sent while the server is closing the connection.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(100);
-/// Idle timeout for a TLS-terminating proxy's connections. It exceeds AWS ALB's maximum idle
-/// timeout of 4000 s, so that the proxy never sends a request on a connection that the issuer is
-/// closing.
-const PROXY_IDLE_TIMEOUT: Duration = Duration::from_mins(70);
-/// Maximum number of concurrent HTTP/2 requests per connection.
-const MAX_STREAMS: u32 = 100;
-/// Maximum inbound bytes buffered per HTTP/2 connection or, on a terminating proxy's connection,
-/// per request.
-const WINDOW_SIZE: u32 = 128 * 1024;
-/// Maximum outbound bytes buffered per HTTP/2 request.
-const SEND_BUFFER_SIZE: usize = 16 * 1024;
-/// Interval between keepalive probes. Load balancers drop connections that are silent for minutes.
-const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(30);
 
 /// State shared by all connections of a listener.
 #[derive(Clone)]
 pub(super) struct ConnectionHandler {
     pub(super) tls: Option<SharedListenerConfig>,
     pub(super) body_slots: BodySlots,
+    /// Permits for [`MAX_WIDE_WINDOWS`].
+    pub(super) window_slots: Arc<Semaphore>,
     pub(super) router: Router,
     pub(super) limits: Limits,
     pub(super) stopping: watch::Receiver<bool>,
@@ -82,6 +58,8 @@ struct Peer {
     /// The address from the PROXY protocol header or, if there is none, the socket's peer address.
     address: SocketAddr,
     is_terminating_proxy: bool,
+    /// Whether the TLS handshake selected HTTP/2. A proxy can be forced to use HTTP/2 without that.
+    negotiated_http2: bool,
     name: Option<ClientName>,
 }
 
@@ -89,7 +67,8 @@ struct ActiveConnection {
     handler: ConnectionHandler,
     peer: Peer,
     connection: Connection,
-    opened_at: tokio::time::Instant,
+    opened_at: Instant,
+    has_served_http2: AtomicBool,
     /// Notified if a reload has added the peer to the terminating proxies, or removed it. The
     /// connection must then be replaced.
     proxy_status_changed: Notify,
@@ -110,10 +89,11 @@ impl ConnectionHandler {
             let peer = Peer {
                 address: remote,
                 is_terminating_proxy: false,
+                negotiated_http2: false,
                 name: None,
             };
             let connection = Connection::new(None, Some(slot), cancel_handle);
-            return self.into_active(peer, connection).serve_http(stream).await;
+            return self.into_active(peer, connection).serve(stream).await;
         };
 
         // Box the handshake and its stream. Otherwise each would add its size to this future for
@@ -130,7 +110,7 @@ impl ConnectionHandler {
 
         let certificate = client_certificate(&stream).and_then(ClientCertificate::parse);
         let connection = Connection::new(certificate, Some(slot), cancel_handle);
-        self.into_active(peer, connection).serve_http(stream).await;
+        self.into_active(peer, connection).serve(stream).await;
     }
 
     fn into_active(self, peer: Peer, connection: Connection) -> Arc<ActiveConnection> {
@@ -138,7 +118,8 @@ impl ConnectionHandler {
             handler: self,
             peer,
             connection,
-            opened_at: tokio::time::Instant::now(),
+            opened_at: Instant::now(),
+            has_served_http2: AtomicBool::new(false),
             proxy_status_changed: Notify::new(),
         })
     }
@@ -170,6 +151,7 @@ async fn handshake(
     let peer = Peer {
         address: remote,
         is_terminating_proxy: proxy.is_some(),
+        negotiated_http2: stream.get_ref().1.alpn_protocol() == Some(b"h2"),
         name: client_certificate(&stream)
             .and_then(common_name)
             .map(ClientName),
@@ -200,40 +182,17 @@ fn client_certificate(stream: &TlsStream<TcpStream>) -> Option<&[u8]> {
 }
 
 impl ActiveConnection {
-    async fn serve_http(
-        self: Arc<Self>,
-        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    ) {
-        let cancel_handle = self.connection.cancel_handle();
-        let remote = self.peer.address;
-        let this = Arc::clone(&self);
-        let service = service_fn(move |request| Arc::clone(&this).respond(request));
-        let http = self.http_settings();
-        let mut http_connection =
-            pin!(http.serve_connection_with_upgrades(TokioIo::new(stream), service));
-
-        // `FuturesUnordered` gives this future its own waker, so it is not polled for each frame on
-        // the connection.
-        let mut drain = FuturesUnordered::from_iter([self.until_drain_starts()]);
+    async fn serve(self: Arc<Self>, stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) {
         // Check for cancellation first, so that a cancelled connection never starts its next
         // request, which behind a proxy may be another user's.
+        let cancel_handle = self.connection.cancel_handle();
         let result = tokio::select! {
             biased;
             () = cancel_handle.cancelled() => return,
-            result = http_connection.as_mut() => result,
-            _ = drain.next() => {
-                http_connection.as_mut().graceful_shutdown();
-                tokio::select! {
-                    result = http_connection => result,
-                    () = cancel_handle.cancelled() => return,
-                    () = sleep(self.handler.limits.shutdown_timeout) => {
-                        return tracing::debug!(%remote, "timed out closing a connection");
-                    }
-                }
-            }
+            result = self.serve_http(SharedStream::new(stream)) => result,
         };
         if let Err(error) = result {
-            return tracing::debug!(%remote, %error, "connection failed");
+            return tracing::debug!(remote = %self.peer.address, %error, "connection failed");
         }
 
         let Some(tunnel) = self.connection.tunnel().take() else {
@@ -245,42 +204,39 @@ impl ActiveConnection {
         }
     }
 
-    fn http_settings(&self) -> auto::Builder<StreamExecutor> {
-        let is_shared = self.peer.is_terminating_proxy;
-        let mut http = auto::Builder::new(StreamExecutor {
-            is_resettable: is_shared,
-        });
+    /// Serves requests until the connection is closed or upgraded.
+    async fn serve_http(
+        self: &Arc<Self>,
+        stream: SharedStream<impl AsyncRead + AsyncWrite + Unpin + Send + 'static>,
+    ) -> Result<(), BoxError> {
+        let this = Arc::clone(self);
+        let service = service_fn(move |request| Arc::clone(&this).respond(request));
+        let http = self.http_settings();
+        let mut http_connection =
+            pin!(http.serve_connection_with_upgrades(TokioIo::new(stream.clone()), service));
 
-        http.http1()
-            .timer(HeaderTimer(self.connection.cancel_handle().clone()))
-            .header_read_timeout(match self.connection.key_id() {
-                Some(_) => self.idle_timeout().max(IDLE_TIMEOUT),
-                None => self.idle_timeout(),
-            })
-            .max_headers(MAX_HEADER_COUNT)
-            .max_buf_size(MAX_HEADER_BYTES);
-
-        http.http2()
-            .timer(TokioTimer::new())
-            .keep_alive_interval(KEEP_ALIVE_INTERVAL)
-            .max_concurrent_streams(MAX_STREAMS)
-            .initial_stream_window_size(WINDOW_SIZE)
-            .initial_connection_window_size(WINDOW_SIZE)
-            .max_send_buf_size(SEND_BUFFER_SIZE)
-            .max_header_list_size(MAX_HEADER_BYTES as u32);
-
-        if is_shared {
-            // On a shared connection, one user's stalled upload must not exhaust the flow-control
-            // window, and one user's cancelled requests must not close the connection.
-            http.http2()
-                .initial_connection_window_size(MAX_STREAMS * WINDOW_SIZE)
-                .max_pending_accept_reset_streams(MAX_STREAMS as usize);
+        // `FuturesUnordered` gives this future its own waker, so it is not polled for each frame on
+        // the connection.
+        let mut drain_start = FuturesUnordered::from_iter([self.until_drain_starts()]);
+        tokio::select! {
+            biased;
+            result = http_connection.as_mut() => return result,
+            _ = drain_start.next() => {}
         }
-        http
+
+        http_connection.as_mut().graceful_shutdown();
+        let shutdown_timeout = self.handler.limits.shutdown_timeout;
+        // Box the future, which would otherwise add its size to every open connection.
+        Box::pin(timeout(
+            shutdown_timeout,
+            self.drain(http_connection, stream),
+        ))
+        .await?
     }
 
     async fn respond(self: Arc<Self>, request: Request<Incoming>) -> Result<Response, Infallible> {
         if request.version() >= Version::HTTP_2 {
+            self.has_served_http2.store(true, Ordering::Relaxed);
             return self.route(request.map(Body::new)).await.map(finish);
         }
 
@@ -309,7 +265,7 @@ impl ActiveConnection {
         }
 
         let client = self.client_address(&request);
-        let mut connection = self.connection.clone();
+        let mut connection = self.connection.for_request();
         if self.peer.is_terminating_proxy {
             connection =
                 connection.for_proxied_request(client.ip(), self.handler.body_slots.clone());
@@ -326,23 +282,10 @@ impl ActiveConnection {
     /// Whether the client may send another request after the current response.
     fn is_reusable(&self) -> bool {
         let limits = self.handler.limits;
-        let may_expire_while_idle = limits.keeps_idle_connections
+        let may_expire_while_idle = limits.serves_webhooks
             && self.opened_at.elapsed() + IDLE_TIMEOUT >= limits.max_connection_age;
 
         self.connection.is_reusable() && !may_expire_while_idle
-    }
-
-    fn idle_timeout(&self) -> Duration {
-        let limits = self.handler.limits;
-        let is_authenticated = self.connection.cancel_handle().is_authenticated();
-
-        if self.peer.is_terminating_proxy {
-            PROXY_IDLE_TIMEOUT
-        } else if is_authenticated || limits.keeps_idle_connections {
-            IDLE_TIMEOUT
-        } else {
-            limits.header_timeout
-        }
     }
 
     /// Returns the address of the request's client. Uses the current list of trusted proxies,
@@ -361,90 +304,4 @@ impl ActiveConnection {
             proxy.trusted.client_address(peer, request.headers())
         })
     }
-
-    /// Waits until the connection should stop accepting requests.
-    async fn until_drain_starts(&self) {
-        let cancel_handle = self.connection.cancel_handle();
-        let limits = self.handler.limits;
-        let is_shared = self.peer.is_terminating_proxy;
-
-        let max_age = async {
-            sleep(limits.max_connection_age).await;
-            if is_shared || cancel_handle.is_authenticated() {
-                pending::<()>().await;
-            }
-        };
-
-        tokio::select! {
-            () = max_age => {}
-            () = cancel_handle.until_idle(|| self.idle_timeout()) => {}
-            () = self.proxy_status_changed.notified() => {}
-            () = wait_for_stop(self.handler.stopping.clone()) => {
-                self.wait_for_first_request().await;
-            }
-        }
-    }
-
-    /// On shutdown, hyper would close a connection that has not read anything yet, and lose a
-    /// request in transit.
-    async fn wait_for_first_request(&self) {
-        let limits = self.handler.limits;
-
-        // client-go keeps spare connections that it has never used. They must not delay a restart.
-        let is_spare =
-            limits.keeps_idle_connections && self.opened_at.elapsed() >= limits.header_timeout;
-        if is_spare {
-            return;
-        }
-
-        let first_request = async {
-            while self.connection.cancel_handle().is_unused() {
-                sleep(Duration::from_millis(5)).await;
-            }
-        };
-        let _timed_out = timeout(limits.header_timeout, first_request).await;
-    }
-}
-
-/// Extends the HTTP/1.1 header timeout, which includes the time between requests, once the
-/// connection has authenticated. hyper's timeout is fixed when the connection opens, before a
-/// client with a bearer token can be told from an anonymous one.
-struct HeaderTimer(CancelHandle);
-
-impl Timer for HeaderTimer {
-    fn sleep(&self, duration: Duration) -> Pin<Box<dyn Sleep>> {
-        self.sleep_until(self.now() + duration)
-    }
-
-    fn sleep_until(&self, mut deadline: Instant) -> Pin<Box<dyn Sleep>> {
-        if self.0.is_authenticated() {
-            deadline = deadline.max(self.now() + IDLE_TIMEOUT);
-        }
-        TokioTimer::new().sleep_until(deadline)
-    }
-
-    fn now(&self) -> Instant {
-        TokioTimer::new().now()
-    }
-}
-
-/// Enables TCP keepalive. HTTP/2 has its own pings, but shells use HTTP/1.1 and would otherwise
-/// stay open for hours after the client disappears.
-fn enable_tcp_keepalive(stream: &TcpStream) -> rustix::io::Result<()> {
-    sockopt::set_tcp_keepidle(stream, KEEP_ALIVE_INTERVAL)?;
-    sockopt::set_tcp_keepintvl(stream, KEEP_ALIVE_INTERVAL)?;
-    sockopt::set_socket_keepalive(stream, true)
-}
-
-/// Enforces the limits that hyper does not. HTTP/2 allows any number of headers, each of which uses
-/// more memory than its size on the wire. The HTTP/1.1 buffer can grow to twice its maximum size.
-fn exceeds_header_limits(request: &Request<Body>) -> bool {
-    let headers = request.headers();
-    let cookie_count = headers.get_all(COOKIE).iter().take(MAX_COOKIES).count();
-    let size: usize = headers
-        .iter()
-        .map(|(name, value)| name.as_str().len() + value.len())
-        .sum();
-
-    headers.len() > MAX_HEADER_COUNT + cookie_count || size > MAX_HEADER_BYTES
 }

@@ -1,5 +1,6 @@
 //! Connection handling, tested over real sockets on ephemeral ports.
 
+mod http2;
 mod idle_connections;
 mod proxies;
 mod unread_bodies;
@@ -33,7 +34,7 @@ fn limits() -> Limits {
     Limits {
         max_connections: 8,
         evicts_unauthenticated: false,
-        keeps_idle_connections: false,
+        serves_webhooks: false,
         handshake_timeout: Duration::from_secs(60),
         header_timeout: Duration::from_secs(60),
         max_connection_age: Duration::from_secs(60),

@@ -85,7 +85,7 @@ impl FakeProvider {
         let limits = Limits {
             max_connections: 16,
             evicts_unauthenticated: false,
-            keeps_idle_connections: false,
+            serves_webhooks: false,
             handshake_timeout: long_timeout,
             header_timeout: long_timeout,
             max_connection_age: long_timeout,

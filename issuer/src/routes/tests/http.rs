@@ -80,7 +80,7 @@ async fn landing_page_escapes_configured_strings() {
 }
 
 #[tokio::test]
-async fn drains_body_of_rate_limited_request() {
+async fn refuses_rate_limited_request_without_reading_its_body() {
     let connection = Connection::new(None, None, CancelHandle::default());
     let _body_permit = connection.acquire_body_permit().await;
     let mut waiters = Vec::new();
@@ -101,7 +101,7 @@ async fn drains_body_of_rate_limited_request() {
     let mut request = post(Some("application/json"), body);
     request.extensions_mut().insert(connection.clone());
     send(request).await.assert_refused(429, "rate_limited");
-    assert!(is_read.load(Ordering::Relaxed));
+    assert!(!is_read.load(Ordering::Relaxed));
 }
 
 #[tokio::test]
@@ -161,7 +161,7 @@ async fn oversized_request_receives_413() {
     let limits = Limits {
         max_connections: 2,
         evicts_unauthenticated: false,
-        keeps_idle_connections: false,
+        serves_webhooks: false,
         handshake_timeout: timeout,
         header_timeout: timeout,
         max_connection_age: timeout,

@@ -1,18 +1,22 @@
-//! A listener with `keeps_idle_connections` closes no connection that client-go may still reuse.
+//! A webhook listener closes no connection that client-go may still reuse, unless it stops. It then
+//! asks for a retry.
 
 use super::*;
 
 const CLIENT_GO_IDLE_TIMEOUT: Duration = Duration::from_secs(90);
+const RETRY: &str = "HTTP/1.1 429 Too Many Requests\r\nRetry-After: 0\r\nConnection: close\r\n\
+    Content-Length: 0\r\n\r\n";
 
 /// Starts a server, and opens a connection that it has accepted but that has sent nothing.
 async fn open_connection() -> (TestServer, TcpStream) {
     let limits = Limits {
-        keeps_idle_connections: true,
+        serves_webhooks: true,
         max_connection_age: Duration::from_mins(5),
         shutdown_timeout: Duration::from_mins(5),
         ..limits()
     };
-    let server = start_server(hello_router(), limits, None).await;
+    let router = hello_router().route("/echo", post(async |body: String| body));
+    let server = start_server(router, limits, None).await;
     let stream = TcpStream::connect(server.address).await.unwrap();
 
     // The server accepts connections in order.
@@ -60,12 +64,39 @@ async fn closes_abandoned_connection() {
 }
 
 #[tokio::test]
-async fn spare_connection_does_not_delay_shutdown() {
-    let (server, _stream) = open_connection().await;
-    skip_time(limits().header_timeout).await;
+async fn shutdown_asks_a_spare_connection_to_retry_and_does_not_wait_for_it() {
+    let (server, mut stream) = open_connection().await;
 
     server.stop.send(()).unwrap();
 
     let stopped = tokio::time::timeout(Duration::from_secs(30), server.task).await;
     stopped.expect("the server stops").unwrap();
+    assert_eq!(send(&mut stream, "").await, RETRY);
+}
+
+#[tokio::test]
+async fn shutdown_asks_an_idle_connection_to_retry() {
+    let (server, mut stream) = open_connection().await;
+    get_hello(&mut stream).await;
+
+    server.stop.send(()).unwrap();
+
+    assert_eq!(send(&mut stream, "").await, RETRY);
+}
+
+#[tokio::test]
+async fn request_to_retry_follows_the_response_in_progress() {
+    let (server, mut stream) = open_connection().await;
+    let head =
+        "POST /echo HTTP/1.1\r\nHost: h\r\nContent-Length: 4\r\nExpect: 100-continue\r\n\r\n";
+    stream.write_all(head.as_bytes()).await.unwrap();
+    stream.read_exact(&mut [0; 12]).await.unwrap();
+    let mut idle = TcpStream::connect(server.address).await.unwrap();
+    get_hello(&mut idle).await;
+
+    server.stop.send(()).unwrap();
+    assert_eq!(send(&mut idle, "").await, RETRY);
+
+    let rest = send(&mut stream, "done").await;
+    assert!(rest.ends_with(&format!("done{RETRY}")), "{rest}");
 }

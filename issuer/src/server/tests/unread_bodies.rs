@@ -76,7 +76,9 @@ async fn connection_is_reusable_after_a_complete_body() {
 async fn stops_waiting_for_a_stalled_body() {
     let (_server, mut stream) = start_post("/", "Content-Length: 1").await;
 
-    assert_announces_close(&mut stream, 405).await;
+    let refusal = assert_announces_close(&mut stream, 405);
+    let refused = tokio::time::timeout(Duration::from_secs(30), refusal).await;
+    refused.expect("the server stops waiting");
 }
 
 #[tokio::test]

@@ -57,7 +57,7 @@ impl Proxy {
         let limits = Limits {
             max_connections: 8,
             evicts_unauthenticated: true,
-            keeps_idle_connections: false,
+            serves_webhooks: false,
             handshake_timeout: TIMEOUT,
             header_timeout: TIMEOUT,
             max_connection_age: TIMEOUT,
