@@ -16,6 +16,7 @@
 //! | `shell_closer` | tells the user why a shell is closed |
 //! | `open_request`, `refusals`, `break_glass` | audit records, metrics and findings |
 //! | `recording` | records `exec` and `attach` |
+//! | `upload` | tells a client's failed upload from a failure of the API server |
 //! | `rejection` | errors in the form that kubectl displays |
 
 mod access_review;
@@ -32,6 +33,7 @@ mod refusals;
 mod registry;
 mod rejection;
 mod shell_closer;
+mod upload;
 mod watch_closer;
 
 use std::error::Error;
@@ -377,7 +379,7 @@ async fn with_review_timeout<T>(
     review: impl Future<Output = Result<T, Rejection>>,
 ) -> Result<T, Rejection> {
     let result = timeout(REVIEW_TIMEOUT, review).await;
-    result.map_err(|_| Rejection::unreachable().retryable())?
+    result.map_err(|_| Rejection::review_timed_out())?
 }
 
 fn peer(extensions: &Extensions) -> Result<(Connection, RemoteAddr), Rejection> {
@@ -390,6 +392,9 @@ fn peer(extensions: &Extensions) -> Result<(Connection, RemoteAddr), Rejection> 
 }
 
 fn upstream_failure(error: &(dyn Error + 'static), is_safe: bool) -> Rejection {
+    if upload::was_interrupted(error) {
+        return Rejection::incomplete_body();
+    }
     tracing::warn!(error = error_chain(error), "the API server did not respond");
 
     let rejection = Rejection::unreachable();

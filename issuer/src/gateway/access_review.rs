@@ -7,8 +7,8 @@ use gatepass_core::flows::credential::GatewayCredential;
 use http_body_util::BodyExt as _;
 use serde_json::{Value, json};
 
-use super::headers;
 use super::rejection::Rejection;
+use super::{headers, upload};
 use crate::kubernetes::api_server::{ApiServer, effective_minor};
 
 pub(super) const SELF_ACCESS_REVIEWS: &str =
@@ -123,10 +123,11 @@ async fn fetch_json(
         .headers_mut()
         .insert(header::ACCEPT, HeaderValue::from_static("application/json"));
 
-    let response = api_server
-        .send(request)
-        .await
-        .map_err(|_| Rejection::unreachable())?;
+    let response = match api_server.send(request).await {
+        Ok(response) => response,
+        Err(error) if upload::was_interrupted(&*error) => return Err(Rejection::incomplete_body()),
+        Err(_) => return Err(Rejection::unreachable()),
+    };
     let status = response.status();
     if status == StatusCode::UNAUTHORIZED || status.is_server_error() {
         return Err(Rejection::unreachable());

@@ -17,13 +17,15 @@ use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use tokio::io::copy_bidirectional;
 use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::timeout;
 use tokio_util::io::InspectReader;
 
 use super::impersonation::Impersonation;
 use super::open_request::OpenRequest;
+use super::upload::Upload;
 use super::{
-    CredentialSource, Gateway, Rejection, cookie, delegation, headers, recording, shell_closer,
-    stream_response, upstream_failure, watch_closer, with_review_timeout,
+    CredentialSource, Gateway, REVIEW_TIMEOUT, Rejection, cookie, delegation, headers, recording,
+    shell_closer, stream_response, upstream_failure, watch_closer, with_review_timeout,
 };
 use crate::kubernetes::api_server::{AllowMultiplexing, batched};
 use crate::server::Connection;
@@ -60,8 +62,9 @@ impl Pipeline<'_> {
             }
 
             if delegation::is_access_review(&self.info) {
+                let (request, upload) = Upload::track(request);
                 let review = delegation::review_access(delegation, api_server, credential, request);
-                return self.answer(review).await;
+                return self.answer(review, &upload).await;
             }
         }
 
@@ -88,8 +91,9 @@ impl Pipeline<'_> {
 
         if impersonation.is_service_account_review(&self.info)? {
             open_request.mark_forwarded(Some(impersonation.user.clone()));
+            let (request, upload) = Upload::track(request);
             let review = impersonation.review_service_account(api_server, credential, request);
-            let response = self.answer(review).await?;
+            let response = self.answer(review, &upload).await?;
             open_request.record_status(response.status());
             return Ok(response);
         }
@@ -127,9 +131,15 @@ impl Pipeline<'_> {
     async fn answer(
         &self,
         review: impl Future<Output = Result<Response, Rejection>>,
+        upload: &Upload,
     ) -> Result<Response, Rejection> {
         self.gateway.app.metrics.gateway_response(None);
-        with_review_timeout(review).await
+
+        match timeout(REVIEW_TIMEOUT, review).await {
+            Ok(result) => result,
+            Err(_) if upload.is_waiting_for_client() => Err(Rejection::incomplete_body()),
+            Err(_) => Err(Rejection::review_timed_out()),
+        }
     }
 
     /// Starts a recording if one is required, sends the request as `identity`, and relays the

@@ -111,6 +111,13 @@ impl Rejection {
         Self::new(StatusCode::BAD_REQUEST, "BadRequest", detail)
     }
 
+    /// The client stopped sending its request.
+    pub(super) fn incomplete_body() -> Self {
+        Self::bad_request(
+            "the request body did not arrive completely; check your network connection",
+        )
+    }
+
     /// `gateway.maxConnections` has been reached.
     pub(super) fn connection_limit() -> Self {
         let detail = "the gateway has reached its connection limit; your platform team can raise \
@@ -128,6 +135,10 @@ impl Rejection {
     /// The API server did not respond.
     pub(super) fn unreachable() -> Self {
         Self::unavailable("the API server is not responding")
+    }
+
+    pub(super) fn review_timed_out() -> Self {
+        Self::unreachable().retryable()
     }
 
     /// The API server rejected the issuer's own credentials.

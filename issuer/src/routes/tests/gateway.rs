@@ -1,5 +1,6 @@
 //! The gateway, tested against a fake API server that echoes request headers.
 
+mod closing;
 mod constrained_verbs;
 mod credentials;
 mod delegation;
@@ -18,6 +19,7 @@ mod shared_connection;
 mod streams;
 mod tokens;
 mod upgrades;
+mod uploads;
 mod upstream;
 
 use std::net::SocketAddr;
