@@ -69,11 +69,15 @@ impl Installation {
         });
     }
 
-    fn finish_rotation(&self) {
+    /// Runs a whole rotation that ends with keys on this curve.
+    fn migrate(&self, command: &str, curve: &str) {
+        self.without_outage(|release| release.shell(command));
+
         // In a real overlap, every credential from the old keys expires.
         self.clients.machine.forget_credential();
         skip_overlap(&self.release);
         self.wait_until_idle();
+        self.assert_curve(curve);
     }
 
     fn wait_until_idle(&self) {
@@ -111,6 +115,8 @@ fn user_keeps_working_through_a_migration_to_p384_and_back() {
     let first_keys = release.keys();
     installation.without_outage(|release| release.helm("upgrade", VALUES));
     assert_eq!(release.keys(), first_keys);
+
+    installation.migrate(&migrate_back, "P-256");
     assert_contains(&release.kubectl(CHECK), "P-256: client CA");
 
     // During the overlap, only an emergency rotation leads back.
@@ -127,11 +133,7 @@ fn user_keeps_working_through_a_migration_to_p384_and_back() {
     });
     installation.wait_until_idle();
 
-    for (command, curve) in [(migrate, "P-384"), (migrate_back, "P-256")] {
-        installation.without_outage(|release| release.shell(&command));
-        installation.finish_rotation();
-        installation.assert_curve(curve);
-    }
+    installation.migrate(&migrate, "P-384");
 
     let last_keys = release.keys();
     let roll_back = "helm rollback gatepass 1 --namespace algorithms --wait";
