@@ -14,7 +14,7 @@ use harness::demo::{print_line, run};
 use harness::idp::{CLIENT_ID, Idp, SCOPES};
 use harness::issuer::{Issuer, IssuerSetup};
 use harness::net::http::free_port;
-use harness::net::latency::distant_url;
+use harness::net::line::{Line, Speed};
 use harness::rounds::{alternate, quartiles};
 use harness::system::paths::{binary, kubelogin, programs_from_env};
 use harness::system::test_dirs::TestDirs;
@@ -43,16 +43,13 @@ impl Servers {
     }
 
     fn distant() -> Self {
+        let distant_url = |port| Line::with_speed(port, Speed::with_round_trip(ROUND_TRIP)).url();
         let port = free_port();
-        let idp = Idp::start_behind(
-            &DIRS.dir("distant-idp"),
-            &distant_url(port, ROUND_TRIP),
-            port,
-        );
+        let idp = Idp::start_behind(&DIRS.dir("distant-idp"), &distant_url(port), port);
 
         let setup = IssuerSetup::init(&DIRS.dir("distant-issuer"), "distant", &idp);
         let direct_url = reqwest::Url::parse(&setup.direct_url()).expect("a valid URL");
-        let url = distant_url(direct_url.port().expect("a port"), ROUND_TRIP);
+        let url = distant_url(direct_url.port().expect("a port"));
         setup.edit(|config| config["cluster"]["url"] = url.into());
         let issuer = setup.for_cluster(DIRS.shared_cluster()).serve();
         Self { idp, issuer }

@@ -7,6 +7,7 @@ mod diagnosis;
 mod differential;
 mod failover;
 mod flow_schema;
+mod lines;
 pub(crate) mod proxies;
 pub(crate) mod renewal;
 mod requests;

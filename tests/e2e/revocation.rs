@@ -4,6 +4,7 @@ mod names;
 mod partition;
 mod pipeline;
 mod probe;
+mod rollout;
 pub(crate) mod store;
 mod targets;
 mod unrevoke;

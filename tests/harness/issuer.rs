@@ -18,6 +18,7 @@ use crate::kubernetes::cluster::{Cluster, cluster_entry};
 use crate::net::addresses::{ENTRA_HOST, host_address, node_address};
 use crate::net::http::{Http, HttpResponse, free_port};
 use crate::net::ingress::{Ingress, IngressConfig, Mode};
+use crate::net::line::Line;
 use crate::net::load_balancer::LoadBalancer;
 use crate::net::pki::TestCa;
 use crate::system::clock::Clock;
@@ -46,6 +47,7 @@ pub struct Replica {
     pub direct_url: String,
     /// The port of `direct_url`.
     pub port: u16,
+    pub webhook_port: u16,
     readiness_url: String,
     /// The directory with the configuration files for an API server that calls this replica's
     /// webhooks.
@@ -244,6 +246,18 @@ impl IssuerSetup {
     /// issuer's webhooks.
     pub fn api_server_files(&self) -> PathBuf {
         self.dir.join("apiserver")
+    }
+
+    /// Makes API servers call one webhook through a line. `file` is `authorize.kubeconfig` or
+    /// `audit.kubeconfig`.
+    pub fn put_webhook_behind_line(&self, file: &str) -> Line {
+        let line = Line::to(self.webhook_port);
+        let file = self.api_server_files().join(file);
+        let text = std::fs::read_to_string(&file).expect("init wrote the file");
+
+        let [old, new] = [self.webhook_port, line.port].map(|port| format!(":{port}/"));
+        write_atomically(&file, &text.replace(&old, &new));
+        line
     }
 
     /// Returns the client CA, for the API server's CA bundle.
@@ -736,6 +750,7 @@ impl Issuer {
         Replica {
             direct_url,
             port: listen_port,
+            webhook_port,
             readiness_url: format!("http://127.0.0.1:{health_port}/readyz"),
             api_server_files,
             server,

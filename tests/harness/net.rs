@@ -2,10 +2,10 @@
 
 pub mod addresses;
 pub mod http;
+pub mod http2;
 pub mod ingress;
 pub mod lan;
-pub mod latency;
-pub mod link;
+pub mod line;
 pub mod load_balancer;
 pub mod pki;
 pub mod proxy;

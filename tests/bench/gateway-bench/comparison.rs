@@ -12,7 +12,7 @@ use harness::system::paths::programs_from_env;
 use harness::world::World;
 
 use crate::endpoint::{Endpoint, Protocol};
-use crate::proxies;
+use crate::{proxies, start_replicas};
 
 /// How long each row is measured.
 const ROW_DURATION: Duration = Duration::from_secs(40);
@@ -25,10 +25,7 @@ pub(crate) fn direct_access_and_proxies(world: &World) -> io::Result<()> {
     let direct = Endpoint::direct(world, &gateway);
     let (_process, haproxy) = proxies::start_haproxy(world, &direct);
     for (protocol, name) in Protocol::BOTH {
-        print_line(format!(
-            "\n{name} clients. Columns: gateway median, baseline median, median ratio, its \
-             interquartile range, rounds, goal"
-        ))?;
+        print_heading(&format!("{name} clients"))?;
         let p50 = |endpoint: &Endpoint| endpoint.latency(protocol, 50);
         let (list, watch) = (
             |endpoint: &Endpoint| endpoint.time_list(protocol),
@@ -57,12 +54,19 @@ pub(crate) fn direct_access_and_proxies(world: &World) -> io::Result<()> {
     Ok(())
 }
 
-fn print_row(
+pub(crate) fn print_heading(title: &str) -> io::Result<()> {
+    print_line(format!(
+        "\n{title}. Columns: gateway median, baseline median, median ratio, its interquartile \
+         range, rounds, goal"
+    ))
+}
+
+pub(crate) fn print_row<E>(
     label: &str,
-    gateway: &Endpoint,
-    (name, baseline): (&str, &Endpoint),
+    gateway: &E,
+    (name, baseline): (&str, &E),
     goal: &str,
-    measure: &dyn Fn(&Endpoint) -> f64,
+    measure: &dyn Fn(&E) -> f64,
 ) -> io::Result<()> {
     let rounds = alternate(ROW_DURATION, &[gateway, baseline], |endpoint| {
         measure(endpoint)
@@ -79,22 +83,28 @@ fn print_row(
     ))
 }
 
-/// Measures the memory and connections that idle watches cost a freshly started replica.
+/// Measures the memory and connections that idle watches cost a freshly started replica of each build.
 pub(crate) fn idle_watches(world: &World) -> io::Result<()> {
     print_line("\n1,000 idle watches (goal: at most 40 KB each)")?;
     let mut endpoint = Endpoint::through_gateway(world, &world.machine_via_gateway("alice"));
     for (protocol, name) in Protocol::BOTH {
-        let replica = world.issuer.replica("fresh");
-        endpoint.port = replica.port;
-        endpoint.time_list(protocol);
-        let (memory_before, connections_before) = (replica.memory(), world.cluster.connections());
-        let _watches = endpoint.open_idle_watches(protocol, WATCHES);
-        let kb_per_watch = f64::from(replica.memory() - memory_before) / WATCHES as f64;
-        let connections = world.cluster.connections() - connections_before;
-        print_line(format!(
-            "{name:<11}{kb_per_watch:>9.1} KB per watch, {connections} connections to the API \
-             server"
-        ))?;
+        // The watches stay open, so that no connection closes while the next build is measured.
+        let (replicas, mut watches) = (start_replicas(world), Vec::new());
+        for (build, replica) in &replicas {
+            endpoint.port = replica.port;
+            endpoint.time_list(protocol);
+            let (memory_before, connections_before) =
+                (replica.memory(), world.cluster.connections());
+
+            watches.push(endpoint.open_idle_watches(protocol, WATCHES));
+
+            let kb_per_watch = f64::from(replica.memory() - memory_before) / WATCHES as f64;
+            let connections = world.cluster.connections() - connections_before;
+            print_line(format!(
+                "{name:<11}{kb_per_watch:>9.2} KB per watch, {connections} connections to the API \
+                 server  {build}"
+            ))?;
+        }
     }
     Ok(())
 }

@@ -3,6 +3,7 @@
 
 mod comparison;
 mod cost;
+mod distant;
 mod endpoint;
 mod neighbors;
 mod proxies;
@@ -24,8 +25,9 @@ use serde_json::json;
 type Part = fn(&World) -> io::Result<()>;
 
 /// Each part gets its own API server and issuer.
-const PARTS: [(&str, Part); 11] = [
+const PARTS: [(&str, Part); 12] = [
     ("beside", comparison::direct_access_and_proxies),
+    ("distant", distant::requests),
     ("streaming", cost::streaming),
     ("cpu", cost::cpu_time),
     ("h2load", cost::under_h2load),
@@ -57,11 +59,7 @@ fn main() -> ExitCode {
                     config["certificate"]["ttl"] = "1h".into();
                     config["gateway"]["bearerTokens"] = "whenNeeded".into();
                 });
-                if programs_from_env("ISSUERS").next().is_some() {
-                    world.issuer.restart_with_p256_client_ca();
-                } else {
-                    world.issuer.restart();
-                }
+                world.issuer.restart();
                 world.cluster.allow_list_pods("dev");
                 measure(&world)?;
             }

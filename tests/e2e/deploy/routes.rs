@@ -8,7 +8,7 @@ use harness::issuer::setup_command;
 use harness::kubernetes::helm::Release;
 use harness::kubernetes::node::ISSUER_IMAGE;
 use harness::net::addresses::{host_address, node_address};
-use harness::net::link::Link;
+use harness::net::line::Line;
 use harness::net::pki::TestCa;
 use harness::system::markdown::code_blocks;
 use harness::system::paths::{crds, root, traefik};
@@ -661,12 +661,12 @@ fn traefik_serves_each_kind_of_route() {
         release.node.apply(&object);
     }
     // Routes need a host name, so forward a port on localhost to Traefik.
-    let link = Link::to_address(
+    let line = Line::to_address(
         format!("{}:{TRAEFIK_PORT}", node_address())
             .parse()
             .expect("an address"),
     );
-    let url = format!("https://localhost:{}", link.port);
+    let url = line.url();
     let (ingress_providers, gateway_providers) = (
         ["kubernetesIngress", "kubernetesCRD"],
         ["kubernetesGateway"],

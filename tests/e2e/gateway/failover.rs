@@ -102,7 +102,7 @@ fn survives_the_loss_of_an_api_server() {
         alice.reaches(Server::Failing)?;
         bob.watch_on(Server::Failing)
     });
-    twin.etcd.disconnect();
+    twin.etcd.stall();
     world.cluster.revoke(
         "bob",
         &json!({"target": {"user": "bob"}, "blockIssuance": true}),
@@ -115,7 +115,7 @@ fn survives_the_loss_of_an_api_server() {
     assert_only_bob_is_refused(1, &mut watch);
 
     // The repaired server gets requests again.
-    twin.etcd.reconnect();
+    twin.etcd.resume();
     until("requests return", || alice.reaches(Server::Failing));
 
     // It freezes, and then receives a read on a pooled connection.

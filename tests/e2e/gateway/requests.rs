@@ -382,7 +382,7 @@ fn partitioned_replica_fails_closed_then_recovers() {
     let world = World::behind_gateway(&DIRS, "partition");
     let cluster = &world.cluster;
     cluster.allow_list_pods("dev");
-    let (connection, kubeconfig) = cluster.link();
+    let (connection, kubeconfig) = cluster.line();
     let replica = world.issuer.replica_with("replica", |config| {
         config["revocation"]["kubeconfig"] = json!(kubeconfig)
     });
@@ -405,7 +405,7 @@ fn partitioned_replica_fails_closed_then_recovers() {
         &[("authorization", &token)],
     );
 
-    connection.disconnect();
+    connection.stall();
     until("open requests are closed", || {
         open_requests(&replica.metrics()) == 0
     });
@@ -415,7 +415,7 @@ fn partitioned_replica_fails_closed_then_recovers() {
         (503, Some("ServiceUnavailable"))
     );
 
-    connection.reconnect();
+    connection.resume();
     until("requests succeed again", || {
         get(PODS).is_ok_and(|response| response.status == 200)
     });

@@ -23,16 +23,16 @@ fn partitioned_replica_does_not_delay_revocation() {
     let world = World::with_webhooks(&DIRS, "partition", |_| {});
     let connected_api = &world.cluster;
     connected_api.allow_list_pods("dev");
-    let (link, kubeconfig) = connected_api.link();
-    let use_link = |mode: &'static str, config: &mut Value| {
+    let (line, kubeconfig) = connected_api.line();
+    let use_line = |mode: &'static str, config: &mut Value| {
         config["revocation"] = json!({"mode": mode, "kubeconfig": kubeconfig});
     };
     let best_effort_replica = world
         .issuer
-        .replica_with("replica", |config| use_link("best-effort", config));
+        .replica_with("replica", |config| use_line("best-effort", config));
     let strict_replica = world
         .issuer
-        .replica_with("strict", |config| use_link("strict", config));
+        .replica_with("strict", |config| use_line("strict", config));
     let best_effort_api = connected_api.another_api_server(
         &world.dir.join("best-effort-api"),
         &best_effort_replica.api_server_files,
@@ -53,7 +53,7 @@ fn partitioned_replica_does_not_delay_revocation() {
             .wait_for_status(200, Instant::now());
     }
 
-    link.disconnect();
+    line.stall();
     let disconnected_at = Instant::now();
     let operator = Operator::new(&world);
     operator
@@ -111,7 +111,7 @@ fn partitioned_replica_does_not_delay_revocation() {
         "{}",
         revocation_state(&best_effort_replica)
     );
-    link.reconnect();
+    line.resume();
     let reconnected_at = Instant::now();
     for cluster in [&best_effort_api, &strict_api] {
         let (_, response) = alice

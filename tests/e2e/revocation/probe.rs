@@ -6,7 +6,6 @@ use std::time::Instant;
 
 use harness::client::cert_client::CertClient;
 use harness::kubernetes::cluster::twin::Twin;
-use harness::net::link::Link;
 use harness::net::load_balancer::LoadBalancer;
 use harness::operator::Operator;
 use harness::system::panics::CheckedOutput as _;
@@ -30,18 +29,11 @@ fn check(world: &World) -> (bool, String) {
 
 #[test]
 fn closed_port_fails_revoke_and_check_until_it_opens() {
-    let mut link = None;
+    let mut line = None;
     let world = World::with_webhooks(&DIRS, "closed-port", |setup| {
-        let address = serde_json::from_value(setup.config()["webhooks"]["address"].take())
-            .expect("an address");
-        let port = link.insert(Link::to_address(address)).port;
-
-        let file = setup.api_server_files().join("authorize.kubeconfig");
-        let text = fs::read_to_string(&file).expect("init wrote the file");
-        let text = text.replace(&format!(":{}/", address.port()), &format!(":{port}/"));
-        fs::write(file, text).expect("the test owns the file");
+        line = Some(setup.put_webhook_behind_line("authorize.kubeconfig"));
     });
-    let link = link.expect("the setup has run");
+    let line = line.expect("the setup has run");
     let operator = Operator::new(&world);
     world.cluster.allow_list_pods("dev");
     let alice = CertClient::from_machine(&world.machine("alice"), &world.issuer, &world.cluster);
@@ -50,7 +42,7 @@ fn closed_port_fails_revoke_and_check_until_it_opens() {
     let metrics = world.issuer.metrics();
     assert!(metrics.contains(r#"{decision="deny"} 0"#), "{metrics}");
 
-    link.disconnect();
+    line.stall();
     let cause = "cannot call the issuer's authorization webhook";
     operator
         .run(&["revoke", "--user", "alice"])
@@ -66,7 +58,7 @@ fn closed_port_fails_revoke_and_check_until_it_opens() {
     );
 
     // The revocation was stored, so it takes effect without being repeated.
-    link.reconnect();
+    line.resume();
     alice.wait_for_status(403, Instant::now());
     operator.run(&["revoke", "--user", "alice"]).expect_ok();
     let (ok, output) = check(&world);

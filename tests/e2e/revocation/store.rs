@@ -378,15 +378,15 @@ fn revocation_applies_promptly_after_apiserver_restart() {
 #[test]
 fn partition_fails_closed_only_in_strict_mode() {
     let cluster = cluster_with_crd();
-    let (link, kubeconfig) = cluster.link();
-    let use_link = |mode: &'static str| {
+    let (line, kubeconfig) = cluster.line();
+    let use_line = |mode: &'static str| {
         let kubeconfig = kubeconfig.clone();
         move |config: &mut Value| {
             config["revocation"] = json!({"mode": mode, "kubeconfig": kubeconfig})
         }
     };
-    let strict = Fixture::new("strict", cluster, use_link("strict"));
-    let best_effort = Fixture::new("lenient", cluster, use_link("best-effort"));
+    let strict = Fixture::new("strict", cluster, use_line("strict"));
+    let best_effort = Fixture::new("lenient", cluster, use_line("best-effort"));
 
     apply(
         cluster,
@@ -397,7 +397,7 @@ fn partition_fails_closed_only_in_strict_mode() {
         fixture.webhook.until_denied("before-partition", "", "", "");
     }
 
-    link.disconnect();
+    line.stall();
     let outage_start = Instant::now();
     let refused = until("the strict replica returns 503", || {
         let response = strict.webhook.review("before-partition", "", "", "");
@@ -433,7 +433,7 @@ fn partition_fails_closed_only_in_strict_mode() {
             .is_none()
     );
 
-    link.reconnect();
+    line.resume();
     for fixture in [&strict, &best_effort] {
         until("the revocation is seen after the partition", || {
             let response = fixture.webhook.review("during-partition", "", "", "");

@@ -17,7 +17,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::net::http::{Http, free_port};
-use crate::net::link::Link;
+use crate::net::line::Line;
 use crate::net::pki::{self, Identity, TestCa};
 use crate::system::panics::CheckedOutput as _;
 use crate::system::paths::{binary, control_plane, root};
@@ -310,12 +310,12 @@ impl Cluster {
         port.expect("a port")
     }
 
-    /// Returns an interruptible link to the API server, and an issuer kubeconfig that connects
+    /// Returns a line to the API server, and an issuer kubeconfig that connects
     /// through it.
-    pub fn link(&self) -> (Link, PathBuf) {
-        let link = Link::to(self.port());
-        let file = self.issuer_kubeconfig_via(link.port);
-        (link, file)
+    pub fn line(&self) -> (Line, PathBuf) {
+        let line = Line::to(self.port());
+        let file = self.issuer_kubeconfig_via(line.port);
+        (line, file)
     }
 
     /// Returns an issuer kubeconfig that connects to another port, such as a load balancer's.

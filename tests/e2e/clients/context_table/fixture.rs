@@ -8,7 +8,7 @@ use harness::client::machine::{CommandOutput, Machine, kubeconfig};
 use harness::issuer::IssuerSetup;
 use harness::net::addresses::PROXY_ONLY_HOST;
 use harness::net::http::Http;
-use harness::net::link::Link;
+use harness::net::line::Line;
 use harness::net::proxy::Proxy;
 use harness::system::process::write_atomically;
 use harness::system::test_dirs::TestDirs;
@@ -53,7 +53,7 @@ pub(super) struct Fixture {
     pub(super) world: World,
     kind: Kind,
     proxy: Proxy,
-    tunnel: Link,
+    tunnel: Line,
 }
 
 impl Fixture {
@@ -80,7 +80,7 @@ impl Fixture {
             username,
             kind,
             proxy: Proxy::start(),
-            tunnel: Link::to(world.issuer.direct_port()),
+            tunnel: Line::to(world.issuer.direct_port()),
             world,
         };
         fixture.write_kubeconfig();

@@ -8,7 +8,7 @@ use reqwest::header::{HeaderMap, STRICT_TRANSPORT_SECURITY};
 
 use super::{Cluster, FLAGS_FILE, spawn_api_server};
 use crate::net::http::{Http, free_port};
-use crate::net::link::Link;
+use crate::net::line::Line;
 use crate::system::paths::haproxy;
 use crate::system::process::{ManagedProcess, StopSignal, until, write_atomically};
 
@@ -18,7 +18,7 @@ pub struct Twin {
     pub port: u16,
     pub process: ManagedProcess,
     /// This server's own route to etcd.
-    pub etcd: Link,
+    pub etcd: Line,
     dir: PathBuf,
 }
 
@@ -42,7 +42,7 @@ impl Twin {
         write_atomically(&dir.join(FLAGS_FILE), &flags);
 
         let etcd_address = cluster.etcd_url.trim_start_matches("http://").parse();
-        let etcd = Link::to_address(etcd_address.expect("an address"));
+        let etcd = Line::to_address(etcd_address.expect("an address"));
         let port = free_port();
         let process = spawn_api_server(&dir, port, &url_of(&etcd), None);
 
@@ -101,6 +101,6 @@ listen api
     }
 }
 
-fn url_of(etcd: &Link) -> String {
+fn url_of(etcd: &Line) -> String {
     format!("http://127.0.0.1:{}", etcd.port)
 }

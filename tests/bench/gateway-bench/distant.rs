@@ -1,0 +1,58 @@
+//! Compares the gateway with direct API server access, each over a line with 100 ms round trips.
+
+use std::io;
+use std::time::Duration;
+
+use harness::net::http2::Http2Client;
+use harness::net::line::{Line, Speed};
+use harness::world::World;
+use serde_json::json;
+
+use crate::comparison::{print_heading, print_row};
+use crate::endpoint::Endpoint;
+use crate::{PODS, elapsed_seconds};
+
+const SPEED: Speed = Speed::with_round_trip(Duration::from_millis(100));
+/// A dry run sends the same bytes as a write, and leaves etcd the same for every round.
+const WRITE_PATH: &str = "/api/v1/namespaces/default/configmaps?dryRun=All";
+
+pub(crate) fn requests(world: &World) -> io::Result<()> {
+    world.cluster.add_pods(0..1000, 10_000);
+    world.cluster.add_pod("small", 10_000);
+    let binding = "create clusterrolebinding writer --clusterrole=cluster-admin --user=alice";
+    world
+        .cluster
+        .admin_ok(&binding.split(' ').collect::<Vec<_>>());
+
+    let gateway = Endpoint::through_gateway(world, &world.machine_via_gateway("alice"));
+    let direct = connect(&Endpoint::direct(world, &gateway));
+    let gateway = connect(&gateway);
+
+    let read = |client: &Http2Client, path: &str| {
+        assert_eq!(client.get(&format!("{PODS}{path}")).finish(), 200);
+    };
+    let config_map = json!({"metadata": {"name": "large"}, "data": {"text": "x".repeat(800_000)}});
+    let config_map = config_map.to_string();
+    let write = |client: &Http2Client, count: usize| {
+        let writes: Vec<_> = (0..count)
+            .map(|_| client.post(WRITE_PATH, &config_map))
+            .collect();
+        assert!(writes.into_iter().all(|write| write.finish() == 201));
+    };
+    let row = |label, request: &dyn Fn(&Http2Client)| {
+        let seconds = |client: &Http2Client| elapsed_seconds(|| request(client));
+        print_row(label, &gateway, ("direct", &direct), "≤ 1.1", &seconds)
+    };
+
+    print_heading("An open HTTP/2 connection with 100 ms round trips")?;
+    row("GET, s", &|client| read(client, "/small"))?;
+    row("list of 1,000 pods, s", &|client| read(client, ""))?;
+    row("write of 800 KB, s", &|client| write(client, 1))?;
+    row("ten such writes, s", &|client| write(client, 10))
+}
+
+fn connect(endpoint: &Endpoint) -> Http2Client {
+    let identity = endpoint.identity.as_ref().expect("a client certificate");
+    let line = Line::with_speed(endpoint.port, SPEED);
+    Http2Client::connect(line.port, &endpoint.ca, identity)
+}
