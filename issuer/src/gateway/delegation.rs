@@ -27,7 +27,7 @@ pub(super) fn authorize(delegation: &Delegation, request: &Request) -> Result<()
     }
 
     Err(Rejection::outside_delegation(format!(
-        "Gatepass: this access was lent to {}: it cannot read Secrets, open shells or make changes",
+        "this access was lent to {}: it cannot read Secrets, open shells or make changes",
         delegation::describe_for_denial(delegation)
     )))
 }

@@ -146,7 +146,7 @@ impl Impersonation {
                 .as_str()
                 .unwrap_or_default()
         };
-        Err(Rejection::forbidden(format!(
+        Err(Rejection::forbidden_verbatim(format!(
             "{resource} \"{}\" is forbidden: User \"{}\" cannot impersonate resource \
              \"{resource}\" in API group \"{}\"",
             attribute("name"),
@@ -236,7 +236,7 @@ impl Impersonation {
             create_review(api_server, ACCESS_REVIEWS, &HeaderMap::new(), &spec).await?;
         if status == StatusCode::FORBIDDEN {
             return Err(Rejection::forbidden(
-                "Gatepass: the issuer is not allowed to create SubjectAccessReviews, so it cannot \
+                "the issuer is not allowed to create SubjectAccessReviews, so it cannot \
                  check a service account's permissions. Your platform team can grant this \
                  permission with `helm upgrade` or `init`: see docs/upgrades.md#upgrade-the-issuer",
             ));

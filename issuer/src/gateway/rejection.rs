@@ -7,7 +7,7 @@ use axum::Json;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use gatepass_api::gateway::MESSAGE_PREFIX;
-use gatepass_core::flows::credential::AccessDenied;
+use gatepass_core::flows::credential::{AccessDenied, BreakGlassError, CredentialError};
 use serde_json::{Value, json};
 
 /// An error that the gateway returns instead of a response from the API server.
@@ -27,9 +27,18 @@ pub(crate) struct Rejection {
 
 impl From<AccessDenied> for Rejection {
     fn from(denied: AccessDenied) -> Self {
-        // Expiry and outages are no sign of what a user tried.
         let label = denied.label();
-        let is_audited = !matches!(label, "expired" | "revocations-unavailable");
+        // Expiry and outages are no sign of what a user tried.
+        let is_audited = !matches!(
+            denied,
+            AccessDenied::RevocationsUnknown(_)
+                | AccessDenied::SessionExpired
+                | AccessDenied::Credential(
+                    CredentialError::Expired
+                        | CredentialError::ScopeExpired
+                        | CredentialError::BreakGlass(BreakGlassError::Expired)
+                )
+        );
 
         let rejection = match denied {
             AccessDenied::RevocationsUnknown(_) => {
@@ -42,9 +51,9 @@ impl From<AccessDenied> for Rejection {
             } => Self {
                 status: StatusCode::UNAUTHORIZED,
                 reason: "Unauthorized",
-                ..Self::forbidden(denied)
+                ..Self::forbidden_verbatim(denied)
             },
-            AccessDenied::Revoked { .. } => Self::forbidden(denied),
+            AccessDenied::Revoked { .. } => Self::forbidden_verbatim(denied),
             AccessDenied::Credential(_)
             | AccessDenied::BearerTokensDisabled
             | AccessDenied::BrowsersDisabled
@@ -80,13 +89,20 @@ impl Rejection {
         Self::new(StatusCode::UNAUTHORIZED, "Unauthorized", detail)
     }
 
-    /// The user is authenticated but not allowed to do this. Unlike most constructors, this does
-    /// not add the `Gatepass: ` prefix.
+    /// The user is authenticated but not allowed to do this.
     pub(crate) fn forbidden(detail: impl Display) -> Self {
         Self {
-            message: detail.to_string(),
             is_denial: true,
-            ..Self::new(StatusCode::FORBIDDEN, "Forbidden", "")
+            ..Self::new(StatusCode::FORBIDDEN, "Forbidden", detail)
+        }
+    }
+
+    /// Like `forbidden`, for a message that already has [`MESSAGE_PREFIX`] or that imitates the API
+    /// server's.
+    pub(super) fn forbidden_verbatim(message: impl Display) -> Self {
+        Self {
+            message: message.to_string(),
+            ..Self::forbidden("")
         }
     }
 

@@ -140,7 +140,7 @@ impl Reporter {
         let message = format!("this shell must be recorded, but {failure}");
         match failure {
             Failure::Storage | Failure::Limit(Limit::Replica) => Rejection::unavailable(&message),
-            _ => Rejection::forbidden(format!("Gatepass: {message}")),
+            _ => Rejection::forbidden(message),
         }
     }
 

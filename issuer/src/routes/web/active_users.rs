@@ -43,7 +43,7 @@ pub(super) async fn show(browser: BrowserRequest) -> Result<Response, EarlyRespo
     let response = match browser.authenticate(CredentialSource::TokenOrCertificate) {
         Ok(credential) if credential.delegation().is_some() => {
             let refusal = Rejection::outside_delegation(
-                "Gatepass: a credential from `kubectl gatepass lend` cannot list active users",
+                "a credential from `kubectl gatepass lend` cannot list active users",
             );
             browser
                 .gateway

@@ -201,7 +201,7 @@ fn require_same_origin_script(browser: &BrowserRequest) -> Result<(), EarlyRespo
         // Not all browsers send `Sec-Fetch-*` headers in a WebSocket handshake.
         _ => browser.header("origin") == browser.cluster().url,
     };
-    let refusal = || Rejection::forbidden("Gatepass: only the dashboard may call this endpoint");
+    let refusal = || Rejection::forbidden("only the dashboard may call this endpoint");
     is_allowed
         .then_some(())
         .ok_or_else(|| reject(browser, refusal(), false))
