@@ -11,11 +11,12 @@ use gatepass_client::testing::fixtures::pinned;
 use tokio::io::{AsyncWriteExt as _, BufReader};
 use tokio::net::UnixStream;
 
-use super::*;
-use super::{allowed_issuers, confirm_with_askpass};
+use super::allowed_issuers;
+use super::forwarder::confirm_with_askpass;
 use crate::cli::{DelegationArgs, SshArgs};
 use crate::credential::forwarding::error::SshError;
 use crate::credential::forwarding::host::request_credential_in;
+use crate::credential::forwarding::{HostRequest, receive};
 
 fn ssh_args(ask: bool) -> SshArgs {
     SshArgs {
