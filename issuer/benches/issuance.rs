@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::signature::{
-    self, ECDSA_P256_SHA256_ASN1, ECDSA_P256_SHA256_ASN1_SIGNING, ECDSA_P384_SHA384_ASN1_SIGNING,
-    EcdsaKeyPair, KeyPair, ParsedPublicKey,
+    self, ECDSA_P384_SHA384_ASN1, ECDSA_P384_SHA384_ASN1_SIGNING, EcdsaKeyPair, KeyPair,
+    ParsedPublicKey,
 };
-use fakes::{ClientSession, CsrKey, Idp, SigningKey};
+use fakes::{ClientSession, CsrKey, Idp, SessionKey, SigningKey};
 use futures_util::FutureExt;
 use gatepass_core::audit_context::AuditContext;
 use gatepass_core::cluster::Cluster;
@@ -84,7 +84,10 @@ fn issuer_config(has_expressions: bool) -> RuntimeConfig {
 }
 
 fn build_request(cluster: &Cluster, idp: &Idp, with_login_token: bool) -> Request {
-    let session = ClientSession::new(NOW.to_unix().unsigned_abs());
+    let session = ClientSession {
+        key: SessionKey::p384(),
+        salt: fakes::salt(NOW.to_unix().unsigned_abs()),
+    };
     let groups: Vec<String> = (0..20)
         .map(|n| format!("engineering-team-{n:0>10}"))
         .collect();
@@ -102,7 +105,7 @@ fn build_request(cluster: &Cluster, idp: &Idp, with_login_token: bool) -> Reques
         "name": "Alice Example",
         "azp": "gatepass",
     });
-    let mut body = json!({"csr": fakes::csr(CsrKey::P256)});
+    let mut body = json!({"csr": fakes::csr(CsrKey::P384)});
     if with_login_token {
         body["loginToken"] = json!(idp.sign("RS256", &claims));
         claims["jti"] = json!("2");
@@ -213,39 +216,39 @@ fn main() {
     };
     let rsa_key = ParsedPublicKey::new(&signature::RSA_PKCS1_2048_8192_SHA256, rsa.public_key())
         .expect("a key");
-    let p256 = EcdsaKeyPair::generate(&ECDSA_P256_SHA256_ASN1_SIGNING).expect("a key");
+    let client_key = EcdsaKeyPair::generate(&ECDSA_P384_SHA384_ASN1_SIGNING).expect("a key");
     let ca_key = EcdsaKeyPair::generate(&ECDSA_P384_SHA384_ASN1_SIGNING).expect("a key");
-    let p256_signature = p256.sign(&random, message).expect("signing");
-    let p256_point = p256.public_key().as_ref();
+    let client_signature = client_key.sign(&random, message).expect("signing");
+    let client_point = client_key.public_key().as_ref();
     let rsa_verify = || {
         rsa_key
             .verify_sig(message, &rsa_signature)
             .expect("a signature")
     };
-    let p256_verify = || {
+    let client_verify = || {
         // The proof and the CSR contain new keys, so key parsing is part of the verification cost.
-        let key = ParsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, p256_point).expect("a key");
-        key.verify_sig(message, p256_signature.as_ref())
+        let key = ParsedPublicKey::new(&ECDSA_P384_SHA384_ASN1, client_point).expect("a key");
+        key.verify_sig(message, client_signature.as_ref())
             .expect("a signature");
     };
     let run_primitives = |rsa_verify_count: u32| {
         (0..rsa_verify_count).for_each(|_| rsa_verify());
-        p256_verify();
-        p256_verify();
+        client_verify();
+        client_verify();
         std::hint::black_box(ca_key.sign(&random, message).expect("signing"));
     };
 
     let mut candidates = [
         Candidate::new("exchange", || exchange(&cluster, &basic_request)),
         Candidate::new(
-            "its primitives: 1 RSA verify, 2 P-256 verify, 1 P-384 sign",
+            "its primitives: 1 RSA verify, 2 P-384 verify, 1 P-384 sign",
             || run_primitives(1),
         ),
         Candidate::new("exchange with login token", || {
             exchange(&cluster, &login_token_request)
         }),
         Candidate::new(
-            "its primitives: 2 RSA verify, 2 P-256 verify, 1 P-384 sign",
+            "its primitives: 2 RSA verify, 2 P-384 verify, 1 P-384 sign",
             || run_primitives(2),
         ),
         Candidate::new("exchange with three CEL expressions", || {

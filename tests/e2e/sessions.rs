@@ -4,6 +4,7 @@ mod hardware_keys;
 mod isolation;
 mod keyring;
 mod keyring_access;
+mod keys;
 mod logout;
 mod renewal;
 pub(crate) mod termination;

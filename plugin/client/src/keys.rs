@@ -2,15 +2,16 @@
 //! requests to the issuer. A credential key is the key of a client certificate.
 
 use aws_lc_rs::digest;
-use aws_lc_rs::encoding::{AsDer, EcPrivateKeyRfc5915Der};
 use aws_lc_rs::error::Unspecified;
-use aws_lc_rs::signature::EcdsaKeyPair;
 use data_encoding::{BASE64URL_NOPAD, HEXLOWER};
 use gatepass_algorithm::KeyAlgorithm;
 use gatepass_api::{PROOF_TYPE, Salt};
 use jsonwebtoken::jwk::{Jwk, ThumbprintHash};
 use jsonwebtoken::{Algorithm, EncodingKey};
-use rcgen::{CertificateParams, KeyPair};
+use pkcs8::PrivateKeyInfoRef;
+use rcgen::{CertificateParams, KeyPair, SignatureAlgorithm};
+use sec1::der::{Decode as _, Encode as _};
+use sec1::{EcParameters, EcPrivateKey};
 use serde::Serialize;
 use serde_json::json;
 use zeroize::{Zeroize as _, Zeroizing};
@@ -42,12 +43,9 @@ pub enum PrivateKey {
 
 impl SessionKey {
     /// Generates a key and returns it with its PKCS#8 encoding, which the session stores.
-    ///
-    /// Session and credential keys are generated with P-256, because 0.4.0 issuers refuse P-384,
-    /// and one session serves several clusters.
     pub fn generate() -> Result<(Self, Zeroizing<Vec<u8>>), KeyError> {
-        let pkcs8 =
-            Zeroizing::new(KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?.serialize_der());
+        let pair = KeyPair::generate_for(x509_algorithm(KeyAlgorithm::DEFAULT))?;
+        let pkcs8 = Zeroizing::new(pair.serialize_der());
         Ok((Self::read(&pkcs8)?, pkcs8))
     }
 
@@ -65,8 +63,8 @@ impl SessionKey {
                     Jwk::from_encoding_key(&key, jws_algorithm(algorithm))
                         .map(|public| (algorithm, public))
                 };
-                let (algorithm, public) = read_as(KeyAlgorithm::EcdsaP256)
-                    .or_else(|_| read_as(KeyAlgorithm::EcdsaP384))?;
+                let (algorithm, public) = read_as(KeyAlgorithm::EcdsaP384)
+                    .or_else(|_| read_as(KeyAlgorithm::EcdsaP256))?;
                 (algorithm, public, PrivateKey::Local(key))
             }
         };
@@ -114,6 +112,13 @@ fn jws_algorithm(algorithm: KeyAlgorithm) -> Algorithm {
     }
 }
 
+pub(crate) fn x509_algorithm(algorithm: KeyAlgorithm) -> &'static SignatureAlgorithm {
+    match algorithm {
+        KeyAlgorithm::EcdsaP256 => &rcgen::PKCS_ECDSA_P256_SHA256,
+        KeyAlgorithm::EcdsaP384 => &rcgen::PKCS_ECDSA_P384_SHA384,
+    }
+}
+
 fn point_to_jwk(algorithm: KeyAlgorithm, point: &[u8]) -> Jwk {
     let (x, y) = point[1..].split_at(algorithm.scalar_len());
     let [x, y] = [x, y].map(|coordinate| BASE64URL_NOPAD.encode(coordinate));
@@ -127,15 +132,11 @@ pub struct CredentialKey(KeyPair);
 
 impl CredentialKey {
     pub fn generate() -> Result<Self, KeyError> {
-        Self::generate_for(KeyAlgorithm::EcdsaP256)
+        Self::generate_for(KeyAlgorithm::DEFAULT)
     }
 
     pub fn generate_for(algorithm: KeyAlgorithm) -> Result<Self, KeyError> {
-        let algorithm = match algorithm {
-            KeyAlgorithm::EcdsaP256 => &rcgen::PKCS_ECDSA_P256_SHA256,
-            KeyAlgorithm::EcdsaP384 => &rcgen::PKCS_ECDSA_P384_SHA384,
-        };
-        Ok(Self(KeyPair::generate_for(algorithm)?))
+        Ok(Self(KeyPair::generate_for(x509_algorithm(algorithm))?))
     }
 
     /// Parses the output of [`Self::pem`].
@@ -161,15 +162,21 @@ impl CredentialKey {
     }
 }
 
-/// Converts a P-256 or P-384 key from PKCS#8 to SEC1, both PEM. SEC1 is the only encoding that
-/// every client library reads. Returns `None` for other keys.
+/// Converts an ECDSA key from PKCS#8 to SEC1, both PEM. SEC1 is the only encoding that every client
+/// library reads. Returns `None` for other keys.
+///
+/// This only changes the encoding. Loading the key would also validate it, which for P-384 would
+/// slow down every kubectl command.
 pub fn pkcs8_to_sec1(pkcs8: &str) -> Option<Zeroizing<String>> {
     let pkcs8 = Zeroizing::new(pem::parse(pkcs8).ok()?.into_contents());
-    let pair = KeyAlgorithm::ALL
-        .into_iter()
-        .find_map(|algorithm| EcdsaKeyPair::from_pkcs8(algorithm.der_signing(), &pkcs8).ok())?;
-    let der: EcPrivateKeyRfc5915Der<'_> = AsDer::as_der(&pair.private_key()).ok()?;
-    let block = pem::Pem::new("EC PRIVATE KEY", der.as_ref());
+    let info = PrivateKeyInfoRef::from_der(&pkcs8).ok()?;
+    let curve = info.algorithm.parameters_oid().ok()?;
+    let key = EcPrivateKey {
+        parameters: Some(EcParameters::NamedCurve(curve)),
+        ..EcPrivateKey::from_der(info.private_key.as_bytes()).ok()?
+    };
+
+    let block = pem::Pem::new("EC PRIVATE KEY", key.to_der().ok()?);
     let config = pem::EncodeConfig::new().set_line_ending(pem::LineEnding::LF);
     let encoded = Zeroizing::new(pem::encode_config(&block, config));
     block.into_contents().zeroize();
@@ -193,6 +200,8 @@ pub fn random<const N: usize>() -> Result<[u8; N], KeyError> {
 
 #[cfg(test)]
 mod tests {
+    use aws_lc_rs::encoding::{AsDer as _, EcPrivateKeyRfc5915Der};
+    use aws_lc_rs::signature::EcdsaKeyPair;
     use gatepass_api::ProofClaims;
     use serde_json::Value;
 
@@ -220,8 +229,8 @@ mod tests {
             .unwrap();
         let header: Value = serde_json::from_slice(&header).unwrap();
         assert_eq!(header["typ"], "dpop+jwt");
-        assert_eq!(header["alg"], "ES256");
-        assert_eq!(header["jwk"]["crv"], "P-256");
+        assert_eq!(header["alg"], "ES384");
+        assert_eq!(header["jwk"]["crv"], "P-384");
         assert_eq!(header["jwk"]["d"], Value::Null);
     }
 
@@ -274,31 +283,51 @@ mod tests {
     }
 
     #[test]
-    fn reads_a_stored_p384_session_key() {
-        let pair = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P384_SHA384).unwrap();
-        let key = SessionKey::read(&pair.serialize_der()).unwrap();
+    fn new_credential_key_is_p384() {
+        let key = CredentialKey::generate().unwrap();
 
-        assert_eq!(key.algorithm(), Algorithm::ES384);
         assert_eq!(
-            key.thumbprint,
-            SessionKey::read(pair.public_key_raw()).unwrap().thumbprint
+            KeyAlgorithm::of_public_key(key.public_point()),
+            Some(KeyAlgorithm::EcdsaP384)
         );
     }
 
     #[test]
-    fn converts_both_curves_to_sec1() {
-        for algorithm in [
-            &rcgen::PKCS_ECDSA_P256_SHA256,
-            &rcgen::PKCS_ECDSA_P384_SHA384,
+    fn reads_stored_session_keys_of_both_curves() {
+        for (algorithm, expected) in [
+            (&rcgen::PKCS_ECDSA_P256_SHA256, Algorithm::ES256),
+            (&rcgen::PKCS_ECDSA_P384_SHA384, Algorithm::ES384),
         ] {
             let pair = KeyPair::generate_for(algorithm).unwrap();
-            let sec1 = pkcs8_to_sec1(&pair.serialize_pem()).unwrap();
+            let key = SessionKey::read(&pair.serialize_der()).unwrap();
 
-            assert_eq!(pem::parse(&*sec1).unwrap().tag(), "EC PRIVATE KEY");
+            assert_eq!(key.algorithm(), expected);
             assert_eq!(
-                KeyPair::from_pem(&sec1).unwrap().public_key_raw(),
-                pair.public_key_raw()
+                key.thumbprint,
+                SessionKey::read(pair.public_key_raw()).unwrap().thumbprint
             );
         }
+    }
+
+    #[test]
+    fn converts_both_curves_to_sec1_as_aws_lc_does() {
+        for algorithm in KeyAlgorithm::ALL {
+            let key = CredentialKey::generate_for(algorithm).unwrap();
+            let pair = EcdsaKeyPair::from_pkcs8(algorithm.der_signing(), key.0.serialized_der());
+            let expected: EcPrivateKeyRfc5915Der<'_> =
+                pair.unwrap().private_key().as_der().unwrap();
+
+            let sec1 = pem::parse(&*pkcs8_to_sec1(&key.pem()).unwrap()).unwrap();
+
+            assert_eq!(sec1.tag(), "EC PRIVATE KEY");
+            assert_eq!(sec1.contents(), expected.as_ref());
+        }
+    }
+
+    #[test]
+    fn converts_no_other_key_to_sec1() {
+        let pair = KeyPair::generate_for(&rcgen::PKCS_ED25519).unwrap();
+
+        assert!(pkcs8_to_sec1(&pair.serialize_pem()).is_none());
     }
 }

@@ -528,3 +528,11 @@ fn rejected_job_does_not_leak_tokens() {
         .expect_refused(&["ID tokens do not come from any provider"]);
     assert_eq!(attacker.connections(), 0);
 }
+
+#[test]
+fn recipe_downloads_the_plugin_of_this_release() {
+    let page = std::fs::read_to_string(root().join("docs/ci.md")).expect("docs/ci.md exists");
+    let version = env!("CARGO_PKG_VERSION");
+
+    assert_contains(&page, &format!("/releases/download/v{version}/"));
+}

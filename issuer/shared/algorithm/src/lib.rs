@@ -22,7 +22,7 @@ pub enum KeyAlgorithm {
 
 impl KeyAlgorithm {
     pub const ALL: [Self; 2] = [Self::EcdsaP256, Self::EcdsaP384];
-    /// The algorithm of a new installation's CAs.
+    /// The algorithm of a new installation's CAs, and of the plugin's new keys.
     pub const DEFAULT: Self = Self::EcdsaP384;
 
     /// Recognizes a valid public key: a point, or a SubjectPublicKeyInfo in DER.

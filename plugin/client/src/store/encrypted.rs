@@ -45,7 +45,7 @@ pub(super) struct Encrypted<B> {
 
 pub(super) type CachedKey = Arc<Mutex<Option<RandomizedNonceKey>>>;
 
-/// The name of the encryption key's entry. Despite the name, this is not a session's P-256 key.
+/// The name of the encryption key's entry. Despite the name, this is not a session's signing key.
 const KEY_ENTRY: &str = "session-key";
 const LOCK_FILE: &str = "session-key.lock";
 

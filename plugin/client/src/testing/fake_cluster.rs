@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread;
 
 use data_encoding::BASE64URL_NOPAD;
+use gatepass_algorithm::KeyAlgorithm;
 use gatepass_api::{CertificateRequest, CertificateResponse, Flow, Token, path};
 use rcgen::{CertificateParams, Issuer, KeyPair, PublicKeyData, SignatureAlgorithm};
 use rustls::{ServerConnection, StreamOwned};
@@ -21,6 +22,7 @@ use super::fake_issuer::{NO_RESPONSE, RecordedRequest, problem, read_request, tl
 use super::fixtures::{info, issuer_response};
 use super::revoked::{seconds_ago, session};
 use crate::auth::certificate::credential_id;
+use crate::keys::x509_algorithm;
 use crate::session::Session;
 
 pub(crate) const TOKEN_PATH: &str = "/token";
@@ -201,7 +203,7 @@ impl State {
             CertificateParams::default(),
             KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
         );
-        let certificate = params.signed_by(&P256Point(&key.data), &ca).unwrap();
+        let certificate = params.signed_by(&Point(&key.data), &ca).unwrap();
 
         json!(CertificateResponse {
             certificate: certificate.pem(),
@@ -214,14 +216,14 @@ impl State {
     }
 }
 
-struct P256Point<'a>(&'a [u8]);
+struct Point<'a>(&'a [u8]);
 
-impl PublicKeyData for P256Point<'_> {
+impl PublicKeyData for Point<'_> {
     fn der_bytes(&self) -> &[u8] {
         self.0
     }
 
     fn algorithm(&self) -> &'static SignatureAlgorithm {
-        &rcgen::PKCS_ECDSA_P256_SHA256
+        x509_algorithm(KeyAlgorithm::of_point(self.0).unwrap())
     }
 }

@@ -123,6 +123,33 @@ impl Machine {
         self.entry_files(&tmpfs_dir(), kind)
     }
 
+    /// Returns the only secret of `store: file` whose entry name starts with `kind`.
+    pub fn stored_file(&self, kind: &str) -> Value {
+        let (_, _, secret) = self.read_stored_file(kind);
+        secret
+    }
+
+    /// Changes the secret that [`Self::stored_file`] returns.
+    pub fn edit_stored_file(&self, kind: &str, change: impl FnOnce(&mut Value)) {
+        let (path, header, mut secret) = self.read_stored_file(kind);
+        change(&mut secret);
+
+        let secret = secret.to_string();
+        let content = format!("{header}\n{}\n{secret}", secret.len());
+        fs::write(path, content).expect("the file is writable");
+    }
+
+    /// A file has a header of two lines, the secret's length and the secret.
+    fn read_stored_file(&self, kind: &str) -> (PathBuf, String, Value) {
+        let files = self.entry_files(&self.state_dir().join("secrets"), kind);
+        let [path] = <[_; 1]>::try_from(files).expect("exactly one such secret is stored");
+
+        let content = fs::read_to_string(&path).expect("the file is readable");
+        let lines: Vec<_> = content.splitn(4, '\n').collect();
+        let secret = serde_json::from_str(lines[3]).expect("the secret is JSON");
+        (path, lines[..2].join("\n"), secret)
+    }
+
     /// Deletes the cached credential but keeps the session.
     pub fn forget_credential(&self) {
         self.remove_entries("credential:");
