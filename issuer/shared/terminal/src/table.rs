@@ -5,43 +5,92 @@ use crate::{Screen, display_width};
 /// Stands for a missing value.
 pub const EMPTY_CELL: &str = "-";
 
+/// The width of a column. It is `None` if there is no room for any of the column's cells.
+type Width = Option<usize>;
+
 impl Screen {
-    /// Aligns a table, with at least `gap` spaces between columns. A cell that would cross the
-    /// screen's edge moves below its row, with its title, so nothing is cut. The cells must already
-    /// be escaped, and may be painted.
+    /// Aligns a table, with at least `gap` spaces between columns. If the table is wider than the
+    /// screen, its long cells move below their rows, with their titles, so nothing is cut. A long
+    /// cell in the first column gets a line above the rest of its row instead. The cells must
+    /// already be escaped, and may be painted.
     pub fn table(self, titles: &[&str], rows: &[impl AsRef<[String]>], gap: usize) -> String {
-        let mut header = String::new();
-        let mut lines = vec![String::new(); rows.len()];
-        let mut moved_cells = lines.clone();
+        if rows.is_empty() {
+            return titles.join(&" ".repeat(gap)) + "\n";
+        }
 
-        let mut start = 0;
-        for (column, &title) in titles.iter().enumerate() {
-            let fits = |text: &str| column == 0 || self.fits(start + display_width(text));
-            let mut column_width = rows.is_empty().then_some(0);
+        let widths = self.column_widths(titles, rows, gap);
+        let mut table = align(titles, &widths, gap) + "\n";
 
-            for (index, row) in rows.iter().enumerate() {
-                let cell = row.as_ref()[column].as_str();
-                if fits(title) && fits(cell) {
-                    append_at(&mut lines[index], start, cell);
-                    column_width = column_width.max(Some(display_width(cell)));
-                } else if cell != EMPTY_CELL {
-                    moved_cells[index] += &self.wrap(&format!("\n  {title}: {cell}"), 4);
+        for row in rows {
+            let cells: Vec<_> = row.as_ref().iter().map(String::as_str).collect();
+            let mut moved_cells = String::new();
+            for (column, &cell) in cells.iter().enumerate() {
+                if has_room(widths[column], cell) || cell == EMPTY_CELL {
+                    continue;
+                }
+
+                match column {
+                    0 => table += &format!("{cell}\n"),
+                    _ => moved_cells += &self.wrap(&format!("\n  {}: {cell}", titles[column]), 4),
                 }
             }
 
-            // A column whose cells have all moved leaves its room to the next one.
-            if let Some(width) = column_width {
-                append_at(&mut header, start, title);
-                start += width.max(display_width(title)) + gap;
-            }
-        }
-
-        let mut table = header + "\n";
-        for (line, moved) in lines.iter().zip(moved_cells) {
-            table += &format!("{}{moved}\n", line.trim_end());
+            table += &format!("{}{moved_cells}\n", align(&cells, &widths, gap));
         }
         table
     }
+
+    /// Widens the columns for one cell after another, as far as the screen has room. Short cells
+    /// come first, so that a long one cannot take the room that other rows need.
+    fn column_widths(
+        self,
+        titles: &[&str],
+        rows: &[impl AsRef<[String]>],
+        gap: usize,
+    ) -> Vec<Width> {
+        let mut widths = vec![None; titles.len()];
+        let mut cells = Vec::new();
+        for (column, title) in titles.iter().enumerate() {
+            let needed = rows
+                .iter()
+                .map(|row| display_width(&row.as_ref()[column]).max(display_width(title)));
+            let narrowest = needed.clone().min().unwrap_or_default();
+            if column == 0 {
+                widths[0] = Some(narrowest);
+            }
+
+            // A cell also costs the padding that it adds to the narrowest one. An unusually long
+            // cell then moves before a column of timestamps does.
+            cells.extend(needed.map(|width| (width + (width - narrowest), column, width)));
+        }
+        cells.sort_unstable();
+
+        for (_cost, column, width) in cells {
+            let previous = widths[column].replace(width);
+            let total: usize = widths.iter().flatten().map(|width| width + gap).sum();
+            if !self.fits(total - gap) {
+                widths[column] = previous;
+            }
+        }
+        widths
+    }
+}
+
+fn has_room(width: Width, cell: &str) -> bool {
+    width.is_some_and(|width| display_width(cell) <= width)
+}
+
+/// Returns a line with the cells for which their columns have room.
+fn align(cells: &[&str], widths: &[Width], gap: usize) -> String {
+    let mut line = String::new();
+    let mut start = 0;
+    for (cell, &width) in cells.iter().zip(widths) {
+        if has_room(width, cell) {
+            append_at(&mut line, start, cell);
+        }
+        start += width.map_or(0, |width| width + gap);
+    }
+    line.trim_end().to_owned()
 }
 
 fn append_at(line: &mut String, start: usize, text: &str) {
@@ -79,9 +128,56 @@ mod tests {
     #[test]
     fn column_moves_if_its_title_would_cross_the_edge() {
         assert_eq!(
-            table(25),
-            "USER  WHY\n山田  left the company\n  ID: 1\nbob   lost\n"
+            table(11),
+            "USER  ID\n山田  1\n  WHY: left\n    the\n    company\nbob   -\n  WHY: lost\n"
         );
+    }
+
+    #[test]
+    fn long_cell_leaves_room_for_later_columns() {
+        assert_eq!(
+            table(25),
+            "USER  WHY   ID\n山田        1\n  WHY: left the company\nbob   lost  -\n"
+        );
+    }
+
+    #[test]
+    fn long_first_cell_gets_a_line_of_its_own() {
+        let rows = [["a-very-long-name", "left"], ["bob", "lost"]];
+        let rows = rows.map(|row| row.map(String::from));
+
+        let table = Screen::with_columns(20).table(&["USER", "WHY"], &rows, 2);
+
+        assert_eq!(
+            table,
+            "USER  WHY\na-very-long-name\n      left\nbob   lost\n"
+        );
+    }
+
+    #[test]
+    fn one_long_cell_never_unfolds_another_row() {
+        let titles = ["USER", "SINCE", "ROLE", "WHY"];
+        let short_row = ["bob", "2027-01-01T00:00:00Z", "admin", "left"].map(String::from);
+
+        for (column, length) in (0..4).flat_map(|column| [15, 19, 30, 88].map(|n| (column, n))) {
+            let mut long_row = short_row.clone();
+            long_row[column] = "x".repeat(length);
+            let rows = [short_row.clone(), long_row];
+
+            for columns in 39..130 {
+                let table = Screen::with_columns(columns).table(&titles, &rows, 2);
+
+                let first_row = table.lines().nth(1).unwrap();
+                assert!(first_row.split_whitespace().eq(&short_row), "{table}");
+                assert!(table.contains(&rows[1][column]), "{table}");
+            }
+        }
+    }
+
+    #[test]
+    fn table_without_rows_has_its_titles() {
+        let table = Screen::with_columns(5).table(&["USER", "WHY"], &Vec::<Vec<String>>::new(), 2);
+        assert_eq!(table, "USER  WHY\n");
     }
 
     #[test]

@@ -181,6 +181,27 @@ mod tests {
     }
 
     #[test]
+    fn revoked_certificate_unfolds_only_its_own_row() {
+        let id = format!("X509SHA256={:064}", 0);
+        let objects = [
+            object("user-dczauuva", &json!({"user": "erin"}), true, "left"),
+            object(
+                "credentialid-q7vmx2ka",
+                &json!({"credentialId": id}),
+                false,
+                "stolen",
+            ),
+        ];
+
+        insta::assert_snapshot!(table(None, &objects, 120), @"
+        NAME                   TARGET     BLOCK  EXPIRES  STATUS   REASON
+        user-dczauuva          user erin  yes    in 30d   Checked  left
+        credentialid-q7vmx2ka             no     in 30d   Checked  stolen
+          TARGET: credentialId X509SHA256=0000000000000000000000000000000000000000000000000000000000000000
+        ");
+    }
+
+    #[test]
     fn escapes_every_cell() {
         let text = "\x1b\n";
         let objects = [object(text, &json!({"user": text}), true, text)];
