@@ -19,10 +19,13 @@ pub fn enable(command: &Command, args: &[OsString]) {
         return;
     }
 
-    wait::enable_notices();
-    if !names_output_format(args) {
-        gatepass_terminal::enable();
+    // A script may read the output through a terminal that merges stderr into it, as with `ssh -t`.
+    if names_output_format(args) {
+        return;
     }
+
+    wait::enable_notices();
+    gatepass_terminal::enable();
 }
 
 /// The parsed command cannot tell `-o text` from the default.

@@ -8,10 +8,12 @@ use harness::client::machine::Machine;
 use harness::idp::Idp;
 use harness::issuer::IssuerSetup;
 use harness::system::paths::binary;
+use harness::system::process::install_script;
 use harness::system::terminal::Terminal;
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;
 use rustix::process::Signal;
+use serde_json::{Value, json};
 
 use crate::assertions::assert_contains;
 
@@ -61,6 +63,21 @@ fn setup_names_a_silent_server() {
     setup.press("\x03");
 
     assert_eq!(setup.finish().status.signal(), Some(Signal::INT.as_raw()));
+}
+
+#[test]
+fn output_format_turns_notices_off() {
+    let alice = Machine::without_idp(&DIRS.dir("slow-kubectl"), None, None);
+    // A notice appears after two seconds.
+    let users = json!({"sessions": [], "refused": [], "missing": []});
+    let slow_kubectl = format!("#!/bin/sh\nsleep 4; echo '{users}'\n");
+    install_script(&alice.dir.join("bin/kubectl"), &slow_kubectl);
+
+    let json = start(&alice, "kubectl-gatepass who -o json");
+    start(&alice, "exec kubectl-gatepass who").wait_for("Waiting for kubectl");
+
+    let output = json.finish().expect_ok().output;
+    assert!(serde_json::from_str::<Value>(&output).is_ok(), "{output}");
 }
 
 #[test]
