@@ -21,6 +21,7 @@
 //! | [`break_glass`] | Emergency access: the break-glass CAs and sessions stored on this machine. |
 //! | [`kubernetes`] | kubectl, the kubeconfig, what a context means, and the Kubernetes API. |
 //! | [`output`], [`screen`], [`command_line`], [`error`] | Output formats, the use of the terminal, suggested commands and usage errors. |
+//! | [`unused_store`] | Sessions that remain in files after a change of the store. |
 //! | [`cli`], [`system`](mod@system) | A command's arguments; its environment, directories, clock and terminal. |
 //! | [`logging`], [`parallel`], [`selector`] | The debug log, tasks for many clusters, and label selectors. |
 
@@ -55,6 +56,7 @@ mod selector;
 mod system;
 #[cfg(test)]
 mod tests;
+mod unused_store;
 
 use std::io::{self, IsTerminal as _, Write};
 use std::path::{Path, PathBuf};

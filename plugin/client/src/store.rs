@@ -157,8 +157,14 @@ impl Store {
 
     /// The store of [`StoreKind::File`].
     pub fn files(state_dir: &Path) -> Self {
-        let files = file::Files::new(state_dir.join("secrets"));
+        let files = file::Files::new(Self::files_dir(state_dir));
         Self::with_backends(state_dir, Some(Arc::new(files)), Vec::new())
+    }
+
+    /// The directory of [`Store::files`]. On Linux, the other stores keep their encryption key
+    /// there.
+    pub fn files_dir(state_dir: &Path) -> PathBuf {
+        state_dir.join("secrets")
     }
 
     fn with_backends(

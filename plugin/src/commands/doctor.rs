@@ -43,6 +43,7 @@ use crate::output;
 use crate::parallel::for_each_cluster_up_to;
 use crate::readiness::check_online;
 use crate::system::System;
+use crate::unused_store;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
@@ -159,6 +160,9 @@ async fn run_checks(
         settings.store(paths),
         trusted.as_deref().unwrap_or_default(),
     )];
+    if let Some(warning) = unused_store::warning(settings, paths) {
+        results.push(CheckResult::warning("keyring", warning, unused_store::HINT));
+    }
     results.extend(agent::check(settings).await);
 
     let store = settings.store(paths).ok();

@@ -9,10 +9,13 @@ use harness::idp::{NanoIdp, Provider};
 use harness::issuer::IssuerSetup;
 use harness::issuer::exchange::refresh;
 use harness::system::kernel_keyring::require_kernel_keyring;
+use harness::system::optional::require_linux;
 use harness::system::process::until;
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;
 use serde_json::json;
+
+use crate::assertions::assert_contains;
 
 static DIRS: TestDirs = TestDirs::new("logout");
 /// The path of the identity provider's token revocation endpoint.
@@ -283,6 +286,34 @@ fn reports_session_left_in_unreachable_keyring() {
         "{}",
         second_logout.stderr
     );
+}
+
+#[test]
+fn warns_of_a_session_left_in_files_until_the_advised_steps_end_it() {
+    const WARNING: &str = "gatepass/secrets has unencrypted sessions";
+    // On macOS, the default store is the keychain of the user who runs the tests.
+    require_linux();
+    let world = World::new(&DIRS, "left-in-files");
+    let alice = world.machine("alice");
+    let use_store = |store: &str| alice.configure(|config| config["store"] = store.into());
+    let logout = || alice.gatepass(&["logout", "--all"]).expect_ok().stderr;
+    let doctor = || alice.gatepass(&["doctor"]).expect_ok().stdout;
+    use_store("file");
+    alice.whoami();
+    let token = alice.stored_file("session:")["refreshToken"].take();
+    use_store("keyring");
+    alice.whoami();
+
+    assert_contains(&doctor(), WARNING);
+    assert_contains(&logout(), WARNING);
+
+    use_store("file");
+    assert_contains(&logout(), "the session is revoked in these clusters");
+    assert_refresh_fails(&world.idp, token.as_str().expect("a refresh token"));
+
+    use_store("keyring");
+    let output = doctor() + &logout();
+    assert!(!output.contains(WARNING), "{output}");
 }
 
 #[test]

@@ -19,7 +19,7 @@ use zeroize::Zeroizing;
 
 use super::file::Files;
 use super::memory::InMemory;
-use super::{Attributes, Backend, KEYRING_TIMEOUT, Secret, StoreError, entry};
+use super::{Attributes, Backend, KEYRING_TIMEOUT, Secret, Store, StoreError, entry};
 use crate::os::files::{LockGuard, lock_with_timeout, parent_dir};
 use crate::os::memory_dir;
 use crate::os::paths::create_private_dir;
@@ -57,7 +57,7 @@ impl<B: Backend> Encrypted<B> {
             name: backend.name(),
             backend,
             key_backends: vec![
-                Box::new(Files::new(state_dir.join("secrets"))),
+                Box::new(Files::new(Store::files_dir(state_dir))),
                 Box::new(InMemory),
             ],
             cached_key: CachedKey::default(),

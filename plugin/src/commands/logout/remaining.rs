@@ -4,11 +4,13 @@ use gatepass_client::auth::context::stored_session;
 #[cfg(unix)]
 use gatepass_client::auth::forwarded_sockets::{SOCKET_DIR, sockets};
 use gatepass_client::config::settings::Settings;
+use gatepass_client::error::with_hint;
 use gatepass_client::os::paths::Paths;
 use time::OffsetDateTime;
 
 use super::describe_session;
 use crate::break_glass::session::EmergencySessionStore;
+use crate::unused_store;
 
 pub(super) fn describe(settings: &Settings, paths: &Paths, now: OffsetDateTime) -> Vec<String> {
     let mut lines = Vec::new();
@@ -23,6 +25,11 @@ pub(super) fn describe(settings: &Settings, paths: &Paths, now: OffsetDateTime) 
                 ));
             }
         }
+    }
+
+    if let Some(warning) = unused_store::warning(settings, paths) {
+        let warning = with_hint(warning, Some(unused_store::HINT.into()));
+        lines.push(format!("WARNING: {warning}"));
     }
 
     // A logout leaves these open, because reopening one would take another ceremony.
