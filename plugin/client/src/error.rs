@@ -41,6 +41,8 @@ pub enum Error {
         issuer: IssuerUrl,
         profile: String,
         why: String,
+        /// How to reach a desktop keyring that may already hold a session.
+        bus_hint: Option<String>,
     },
     /// The session that `lend`, `sudo` or `ssh --read` started with can no longer be used.
     #[error("the login session that this command was using is no longer valid: {0}")]
@@ -149,12 +151,14 @@ impl Error {
             Self::Command(error) => return error.hint(),
             Self::RecentFailure { hint, .. } => return hint.clone(),
             Self::LoginRequired {
-                issuer, profile, ..
+                issuer,
+                profile,
+                bus_hint,
+                ..
             } => {
-                return Some(format!(
-                    "in a terminal, run: {}",
-                    login_command(issuer.as_str(), profile)
-                ));
+                let command = login_command(issuer.as_str(), profile);
+                let login_hint = format!("in a terminal, run: {command}");
+                return Some(with_hint(login_hint, bus_hint.clone()));
             }
             Self::AccountMismatch {
                 issuer, profile, ..

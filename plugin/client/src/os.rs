@@ -5,7 +5,8 @@
 //! fallback for a read-only home directory.
 //!
 //! [`terminal`] writes to stderr. [`clock`] is the only reader of the system time, and [`runtime`]
-//! runs async code. [`platform`] holds the differences between Unix and Windows.
+//! runs async code. [`platform`] holds the differences between Unix and Windows, and
+//! [`session_bus`] explains how a program can reach the keyring of a Linux desktop.
 
 pub mod clock;
 pub mod files;
@@ -13,5 +14,6 @@ pub mod memory_dir;
 pub mod paths;
 pub mod platform;
 pub mod runtime;
+pub mod session_bus;
 pub mod state_file;
 pub mod terminal;

@@ -86,6 +86,10 @@ trait Backend: Debug + Send + Sync {
     fn check_started(&self) -> Result<(), StoreError> {
         Ok(())
     }
+    /// See [`Store::has_found_no_bus`].
+    fn has_found_no_bus(&self) -> bool {
+        false
+    }
     /// See [`Store::forget_timeout`].
     fn forget_timeout(&self) {}
     /// See [`Store::recovers_from_timeout`].
@@ -211,6 +215,12 @@ impl Store {
     pub fn check_keyring_started(&self) -> Result<(), StoreError> {
         let keyring = self.persistent.as_ref();
         keyring.map_or(Ok(()), |keyring| keyring.check_started())
+    }
+
+    /// Whether an earlier call skipped the desktop keyring because it found no session bus.
+    pub(crate) fn has_found_no_bus(&self) -> bool {
+        let keyring = self.persistent.as_ref();
+        keyring.is_some_and(|keyring| keyring.has_found_no_bus())
     }
 
     /// Makes the next call try a Secret Service that has timed out, instead of failing at once.

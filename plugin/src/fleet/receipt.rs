@@ -131,12 +131,15 @@ impl<T> From<&Error> for Reply<T> {
 
         // The error's own hint would suggest a separate login for each issuer, but one login covers
         // all clusters that share a session.
-        let next = match outcome {
-            Outcome::LoginRequired => Some(
-                "run the command in a terminal to log in; if the clusters use several \
-                      identity providers, run it once for each"
-                    .into(),
-            ),
+        let next = match error {
+            Error::LoginRequired { bus_hint, .. } => {
+                let login_hint = "run the command in a terminal to log in; if the clusters use \
+                                  several identity providers, run it once for each";
+                Some(match bus_hint {
+                    Some(bus_hint) => format!("{login_hint}; {bus_hint}"),
+                    None => login_hint.into(),
+                })
+            }
             _ => error.hint(),
         };
         Self::failure(outcome, error.to_string(), next.as_deref())

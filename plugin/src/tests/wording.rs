@@ -65,6 +65,7 @@ fn login_errors() {
             issuer: url(),
             profile: "work".into(),
             why: "the session has expired".into(),
+            bus_hint: None,
         },
         AccountMismatch {
             account_name: "bob".into(),

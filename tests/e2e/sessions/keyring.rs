@@ -5,7 +5,7 @@ use std::io::Write as _;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use harness::client::machine::{Browser, CommandOutput, Keyring, Machine};
+use harness::client::machine::{Browser, CommandOutput, Keyring, Machine, kubeconfig};
 use harness::issuer::IssuerSetup;
 use harness::system::kernel_keyring::require_kernel_keyring;
 use harness::system::process::until;
@@ -685,6 +685,53 @@ fn in_mount_namespace(machine: &Machine, script: &str) -> CommandOutput {
         .env("STATE", machine.dir.join("state/gatepass"))
         .env("KUBERNETES_EXEC_INFO", exec_info(machine, true));
     machine.run(&mut namespace)
+}
+
+/// Runs `command` as cron would, on a desktop whose bus is where systemd puts it.
+fn without_bus_variables(machine: &Machine, command: &str) -> CommandOutput {
+    let script = format!(
+        "mount -t tmpfs run /run; mkdir -p /run/user/0; mount --bind $XDG_RUNTIME_DIR /run/user/0
+         unset XDG_RUNTIME_DIR DBUS_SESSION_BUS_ADDRESS KUBERNETES_EXEC_INFO
+         {command}"
+    );
+    in_mount_namespace(machine, &script)
+}
+
+#[test]
+#[ignore = "tools: needs root"]
+fn program_without_the_bus_is_told_how_to_reach_the_keyring() {
+    const VARIABLE: &str = "XDG_RUNTIME_DIR=/run/user/0";
+    let world = World::behind_gateway(&DIRS, "cron");
+    let alice = machine_with_keyring(&world, "alice", Keyring::Unlocked);
+    alice.write_kubeconfig(&kubeconfig(vec![world.issuer.gateway_entry("here")]));
+    whoami(&alice);
+    alice.forget_credential();
+
+    for command in ["gatepass lend --read -- true", "auth whoami"] {
+        without_bus_variables(&alice, &format!("kubectl {command}")).expect_refused(&[VARIABLE]);
+        without_bus_variables(&alice, &format!("{VARIABLE} kubectl {command}")).expect_ok();
+    }
+    assert_eq!(alice.opened_urls().len(), 1);
+
+    alice.forget_credential();
+    let fleet = without_bus_variables(&alice, "kubectl gatepass who --all-contexts 2>&1");
+    fleet.expect_failure_report(&[VARIABLE]);
+}
+
+#[test]
+#[ignore = "tools: needs root"]
+fn bus_is_not_named_if_it_would_not_help() {
+    let world = World::new(&DIRS, "no-bus-hint");
+    let alice = machine_with_keyring(&world, "alice", Keyring::Unlocked);
+    let assert_no_hint = |preparation: &str| {
+        let output = without_bus_variables(&alice, &format!("{preparation}; kubectl auth whoami"));
+        let output = output.expect_refused(&["a login is needed"]);
+        assert!(!output.stderr.contains("XDG_RUNTIME_DIR"), "{output:?}");
+    };
+
+    assert_no_hint("export DBUS_SESSION_BUS_ADDRESS=unix:path=/run/user/0/bus");
+    assert_no_hint("umount /run/user/0");
+    assert_no_hint("chown 1234 /run/user/0/bus");
 }
 
 #[test]

@@ -211,10 +211,14 @@ impl<'a> AuthContext<'a> {
 
     /// The error for a process that cannot prompt for a login.
     pub fn login_required(&self, why: String) -> Error {
+        let has_found_no_bus = self.store.has_found_no_bus();
+        let bus_hint = has_found_no_bus.then(|| self.settings.bus_variables.hint());
+
         Error::LoginRequired {
             issuer: self.issuer.clone(),
             profile: self.settings.profile.clone(),
             why,
+            bus_hint: bus_hint.flatten(),
         }
     }
 

@@ -24,6 +24,7 @@ use tracing::level_filters::LevelFilter;
 
 use crate::http::Trust;
 use crate::os::paths::{Paths, is_remote};
+use crate::os::session_bus::BusVariables;
 use crate::store::{self, Store, StoreError};
 use crate::text::document::expand_tilde;
 use crate::text::hints::SETUP_HINT;
@@ -256,6 +257,7 @@ pub struct Settings {
     pub has_browser: bool,
     /// The `BROWSER` variable. Ignored on Windows.
     pub browser: Option<String>,
+    pub bus_variables: BusVariables,
     /// The configuration file, which is the only source of the remaining settings.
     pub file: ConfigFile,
 }
@@ -275,6 +277,7 @@ impl Default for Settings {
             is_version_probe: false,
             has_browser: false,
             browser: None,
+            bus_variables: BusVariables::default(),
             file: ConfigFile::default(),
         }
     }
@@ -378,6 +381,10 @@ impl Settings {
             is_version_probe: env.var("KUBERLR_RESOLVING_VERSION").is_some(),
             has_browser: file.browser_command.is_some() || has_desktop(env),
             browser: browser.map(str::to_owned),
+            bus_variables: BusVariables {
+                has_address: env.var("DBUS_SESSION_BUS_ADDRESS").is_some(),
+                runtime_dir: env.var("XDG_RUNTIME_DIR").map(PathBuf::from),
+            },
             file,
         })
     }

@@ -34,6 +34,7 @@ static HAS_FAILED_TO_START: AtomicBool = AtomicBool::new(false);
 pub(super) struct DesktopKeyring {
     timeout: Timeout,
     connection: Connection,
+    has_found_no_bus: AtomicBool,
 }
 
 impl DesktopKeyring {
@@ -42,6 +43,7 @@ impl DesktopKeyring {
         Self {
             timeout: Timeout::new(limit),
             connection: Connection::default(),
+            has_found_no_bus: AtomicBool::new(false),
         }
     }
 
@@ -55,12 +57,17 @@ impl DesktopKeyring {
     ) -> Result<T, StoreError> {
         let key = key.to_owned();
         let connection = self.connection.clone();
-        self.timeout.run(move || {
+        let result = self.timeout.run(move || {
             connection.run(|keyring| {
                 let attributes = HashMap::from([("service", SERVICE), (USERNAME, key.as_str())]);
                 operation(keyring, attributes)
             })
-        })
+        });
+
+        if matches!(result, Err(StoreError::NoBus)) {
+            self.has_found_no_bus.store(true, Ordering::Relaxed);
+        }
+        result
     }
 }
 
@@ -144,6 +151,10 @@ impl Backend for DesktopKeyring {
             return Err(StoreError::NotStarted);
         }
         Ok(())
+    }
+
+    fn has_found_no_bus(&self) -> bool {
+        self.has_found_no_bus.load(Ordering::Relaxed)
     }
 
     fn forget_timeout(&self) {
