@@ -86,7 +86,7 @@ use crate::kubernetes::context::{self, Contexts};
 use crate::kubernetes::kubeconfig::{Unconfirmed, require_named_file};
 use crate::kubernetes::nesting;
 use crate::kubernetes::target::Target;
-use crate::scoped::gateway::Gateway;
+use crate::scoped::gateway::{BrowserPolicy, Gateway};
 use crate::scoped::terraform;
 use crate::system::System;
 
@@ -157,16 +157,20 @@ fn run(command: Command, env: &Environment, out: &mut impl Write) -> Result<(), 
         Command::Ssh { args, context } => run_ssh(args, context.as_deref(), &system(env)?),
         #[cfg(not(unix))]
         Command::Ssh { .. } => Err(error::NeedsUnix.into()),
-        Command::Lend(args) => at_gateway(&args.cluster, env, async |at| {
-            lend::lend(&args, at, env).await
-        }),
-        Command::Sudo(args) => at_gateway(&args.cluster, env, async |at| {
+        Command::Lend(args) => at_gateway(
+            &args.cluster,
+            BrowserPolicy::AsConfigured,
+            env,
+            async |at| lend::lend(&args, at, env).await,
+        ),
+        Command::Sudo(args) => at_gateway(&args.cluster, BrowserPolicy::Always, env, async |at| {
             sudo::sudo(&args, at, env).await
         }),
         Command::Approve(args) => {
             let system = &system(env)?;
+            let source = sudo::approval_context(&args, system)?;
             let approve = async |at: &Gateway<'_>| sudo::approve(&args.id, at).await;
-            Gateway::run_command(&sudo::approval_context(&args, system)?, system, approve)
+            Gateway::run_command(&source, BrowserPolicy::Always, system, approve)
         }
         Command::Requests(args) if args.selection.is_set() => {
             sudo::fleet::requests(&args, &system(env)?, out)
@@ -175,7 +179,7 @@ fn run(command: Command, env: &Environment, out: &mut impl Write) -> Result<(), 
             let system = &system(env)?;
             let source = context::load(&args.cluster, Unconfirmed::UseFiles, env)?;
             let list = async |at: &Gateway<'_>| sudo::list(args.output, at, out).await;
-            Gateway::run_command(&source, system, list)
+            Gateway::run_command(&source, BrowserPolicy::Always, system, list)
         }
 
         Command::Revoke(args) if args.selection.is_set() => {
@@ -296,12 +300,13 @@ fn run_ssh(
 
 fn at_gateway(
     args: &ContextArgs,
+    browser: BrowserPolicy,
     env: &Environment,
     command: impl AsyncFnOnce(&Gateway<'_>) -> Result<(), Error>,
 ) -> Result<(), Error> {
     let system = &system(env)?;
     let source = context::for_program(args, env)?;
-    Gateway::run_command(&source, system, command)
+    Gateway::run_command(&source, browser, system, command)
 }
 
 /// Locates the plugin's directories. Under `sudo`, this may also re-execute the plugin as the owner

@@ -18,6 +18,7 @@ use time::{Duration, OffsetDateTime};
 use tokio::sync::OnceCell;
 
 use crate::cli::LendArgs;
+use crate::kubernetes::kubeconfig::Context;
 use crate::output::time_of_day;
 use crate::scoped::ancestor;
 use crate::scoped::credential_dir::{AccessKind, CredentialDir, KubeconfigSpec};
@@ -90,6 +91,10 @@ pub async fn lend(
     let recipient = program.as_ref().map_or("a folder".into(), Program::name);
 
     let ctx = &gateway.context;
+    if let Some(warning) = impersonation_warning(gateway.source) {
+        ctx.say(&warning);
+    }
+
     let outer = OuterLend::find(ctx.paths)?;
     let mut limits = Limits {
         context: gateway.source.name.clone(),
@@ -153,6 +158,20 @@ pub async fn lend(
 
     delegation.revoke().await;
     outcome
+}
+
+/// A delegation cannot impersonate. This is no error, because a context may also impersonate to
+/// gain permissions, and then its delegation merely has fewer.
+fn impersonation_warning(context: &Context) -> Option<String> {
+    let user = &context.user;
+    let identity = user.as_user.as_ref().or(user.as_groups.first())?;
+
+    Some(format!(
+        "WARNING: the context {} impersonates {}, but lend ignores that. The program reads with \
+         your own permissions, which may be wider\n  next: limit the program with --namespace",
+        Escaped(&context.name),
+        Escaped(identity)
+    ))
 }
 
 impl ActiveDelegation<'_> {

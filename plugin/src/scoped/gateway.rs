@@ -42,6 +42,15 @@ pub struct Gateway<'a> {
     pub lease: HeldLease,
 }
 
+/// Whether a command opens a login page when it has no terminal.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum BrowserPolicy {
+    /// For commands that only run at a user's request.
+    Always,
+    /// Follows `browserWithoutTerminal`, because an editor may start the command unnoticed.
+    AsConfigured,
+}
+
 #[derive(Debug, thiserror::Error)]
 pub enum ContextError {
     #[error(
@@ -78,6 +87,7 @@ impl Gateway<'_> {
     /// Runs `command` with the gateway of the selected kubeconfig context.
     pub fn run_command(
         source: &Context,
+        browser: BrowserPolicy,
         system: &System<'_>,
         command: impl AsyncFnOnce(&Gateway<'_>) -> Result<(), Error>,
     ) -> Result<(), Error> {
@@ -91,10 +101,15 @@ impl Gateway<'_> {
             let settings = Settings::for_user(&target.options(), system.env, file.clone())?;
             let store = settings.store(&system.paths)?;
 
+            let has_terminal = io::stdin().is_terminal();
+            let opens_browser = has_terminal
+                || browser == BrowserPolicy::Always
+                || settings.allows_browser_without_terminal();
             // Do not prompt on Windows, where a login that waits for a pasted URL would consume the
             // next input line meant for the program.
             let ui = Terminal {
-                interactive: cfg!(unix) && io::stdin().is_terminal(),
+                interactive: cfg!(unix) && has_terminal,
+                opens_browser,
                 ..Terminal::INTERACTIVE
             };
             let ctx = AuthContext {

@@ -15,6 +15,7 @@ use harness::system::timing::assert_no_long_delay;
 use harness::world::World;
 use serde_json::{Value, json};
 
+use crate::assertions::assert_contains;
 use crate::clients::k9s::K9s;
 
 static DIRS: TestDirs = TestDirs::new("lend");
@@ -696,4 +697,57 @@ fn job_cannot_lend_a_stored_session() {
 
     alice.configure(|config| config["idTokenCommand"] = json!(["true"]));
     alice.gatepass(&lend).expect_refused(&["idTokenCommand"]);
+}
+
+#[test]
+fn warns_that_it_ignores_the_impersonation_of_a_context() {
+    let world = World::behind_gateway(&DIRS, "impersonating");
+    let alice = world.machine_via_gateway("alice");
+    alice.whoami();
+    let lend = || {
+        alice
+            .gatepass(&["lend", "--read", "--", "true"])
+            .expect_ok()
+    };
+    assert!(!lend().stderr.contains("impersonates"));
+    let original = alice.read_kubeconfig();
+
+    for (key, value) in [("as", json!("viewer")), ("as-groups", json!(["viewer"]))] {
+        let mut config = original.clone();
+        config["users"][0]["user"][key] = value;
+        alice.write_kubeconfig(&config);
+
+        assert_contains(&lend().stderr, "the context here impersonates viewer");
+    }
+}
+
+#[test]
+fn follows_the_browser_setting_only_without_a_terminal() {
+    let world = World::behind_gateway(&DIRS, "browser-setting");
+    let lend = ["lend", "--read", "--", "true"];
+    let machine = |user, setting: Value| {
+        let machine = world.machine_via_gateway(user);
+        machine.configure(|config| config["browserWithoutTerminal"] = setting);
+        machine
+    };
+
+    let alice = machine("alice", false.into());
+    alice.gatepass(&lend).expect_refused(&["a login is needed"]);
+    assert!(alice.opened_urls().is_empty());
+    let at_terminal = alice.start("kubectl-gatepass", &lend);
+    at_terminal.finish(&alice).expect_ok();
+
+    machine("bob", Value::Null).gatepass(&lend).expect_ok();
+}
+
+#[test]
+fn browser_setting_does_not_apply_to_requests() {
+    let world = World::with_setup(&DIRS, "browser-for-requests", |setup| {
+        setup.enable_gateway();
+        setup.edit(|config| config["sudo"] = json!([{"role": "admin", "for": ["dev"]}]));
+    });
+    let alice = world.machine_via_gateway("alice");
+    alice.configure(|config| config["browserWithoutTerminal"] = false.into());
+
+    alice.gatepass(&["requests"]).expect_ok();
 }

@@ -414,8 +414,12 @@ impl Settings {
         )
     }
 
+    pub fn allows_browser_without_terminal(&self) -> bool {
+        self.file.browser_without_terminal.unwrap_or(true)
+    }
+
     pub fn opens_browser_without_terminal(&self) -> bool {
-        self.file.browser_without_terminal.unwrap_or(true) && self.has_browser
+        self.allows_browser_without_terminal() && self.has_browser
     }
 
     pub fn log_level(&self) -> LevelFilter {

@@ -65,7 +65,8 @@ pub async fn once(need: LoginNeed<'_>) -> Result<LoggedIn<'_>, Error> {
     log_in(ctx, lock, &LoginOptions::default(), trigger).await
 }
 
-/// Calls `request`. If that needs a login, calls `announce`, logs in and calls `request` again.
+/// Calls `request`. If that needs a login and the user can log in, calls `announce`, logs in and
+/// calls `request` again.
 pub async fn retry_after_login<T>(
     ctx: &TrustedContext<'_>,
     request: impl AsyncFn() -> Result<T, Error>,
@@ -73,7 +74,7 @@ pub async fn retry_after_login<T>(
 ) -> Result<T, Error> {
     let old_fingerprint = stored_fingerprint(ctx);
     let reason = match request().await {
-        Err(Error::LoginRequired { why, .. }) => why,
+        Err(Error::LoginRequired { why, .. }) if ctx.ui.can_log_in() => why,
         result => return result,
     };
 
