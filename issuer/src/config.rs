@@ -23,6 +23,7 @@ mod file;
 pub(crate) mod headlamp;
 pub(crate) mod key_loader;
 pub mod kubeconfig;
+mod referenced_file;
 pub mod reload;
 pub(crate) mod sections;
 pub mod serving_chain;

@@ -8,7 +8,7 @@ use x509_cert::Certificate;
 use x509_cert::ext::pkix::{AuthorityKeyIdentifier, SubjectKeyIdentifier};
 
 use super::file::Configuration;
-use super::values::File;
+use super::referenced_file::File;
 use crate::ca::pki;
 use crate::kubernetes::kubeconfig;
 

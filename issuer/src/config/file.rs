@@ -12,6 +12,7 @@ pub(super) use authentication::*;
 pub(super) use read::redact_pem;
 use serde::Deserialize;
 
+use super::referenced_file::File;
 use super::sections::break_glass::BreakGlassKit;
 use super::sections::key_rotation::KeyRotation;
 use super::sections::notifications::Notifications;
@@ -20,7 +21,7 @@ use super::sections::recording::RecordingSection;
 use super::sections::signer::{FileSigner, SignerConfig};
 use super::sections::sudo::SudoRole;
 use super::sections::web::WebSection;
-use super::values::{self, BoundedDuration, File};
+use super::values::{self, BoundedDuration};
 use crate::ca::keys::secret::dropped::DroppedKeys;
 use crate::server::TlsVersion;
 

@@ -11,7 +11,7 @@ use gatepass_core::timestamp::Timestamp;
 
 use super::build::{check_key_material, check_serving_keys};
 use super::file::redact_pem;
-use super::values::{File, FileKind};
+use super::referenced_file::{File, FileKind};
 use super::{ConfigError, Configuration, InvalidSetting, at_key};
 use crate::ca::keys::secret::KeyLoader;
 use crate::ca::keys::secret::dropped::DroppedKeys;

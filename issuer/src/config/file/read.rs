@@ -6,7 +6,7 @@ use serde_saphyr::UserMessageFormatter;
 
 use super::{Configuration, Webhooks};
 use crate::ca::keys::secret;
-use crate::config::values::{File, FileKind};
+use crate::config::referenced_file::{File, FileKind};
 use crate::config::{ConfigError, InvalidSetting, at_key, deserialize};
 
 /// The path of the API server's CA certificate inside a pod.

@@ -7,7 +7,7 @@ use gatepass_break_glass::kit::Kit;
 use serde::Deserialize;
 use url::Url;
 
-use crate::config::values::File;
+use crate::config::referenced_file::File;
 use crate::config::{InvalidSetting, at_key};
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]

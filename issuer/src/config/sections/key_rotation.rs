@@ -11,7 +11,8 @@ use crate::ca::keys::secret::dropped::DroppedKeys;
 use crate::ca::keys::secret::entries;
 use crate::ca::pki::BACKDATING;
 use crate::ca::signer::CaCertificate;
-use crate::config::values::{BoundedDuration, File, FileKind};
+use crate::config::referenced_file::{File, FileKind};
+use crate::config::values::BoundedDuration;
 use crate::config::{Configuration, InvalidSetting, at_key};
 
 const DAY: i64 = 24 * 3600;

@@ -13,7 +13,8 @@ use serde::Deserialize;
 use url::Url;
 use zeroize::Zeroizing;
 
-use crate::config::values::{self, File, FileKind};
+use crate::config::referenced_file::{File, FileKind};
+use crate::config::values;
 use crate::config::{InvalidSetting, at_key};
 
 const URL_SETTING: &str = "notifications.urlFile";

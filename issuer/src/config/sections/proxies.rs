@@ -6,7 +6,8 @@ use ipnet::IpNet;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 
-use crate::config::values::{self, File};
+use crate::config::referenced_file::File;
+use crate::config::values;
 use crate::server::TrustedProxies;
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]

@@ -25,7 +25,7 @@ use x509_cert::der::Encode as _;
 use crate::ca::keys::secret::entries::fingerprints;
 use crate::ca::pki::{self, KEY_HEADER_PREFIX};
 use crate::ca::signer::{self, Agent, Aws, CaCertificate, KeyService, Vault};
-use crate::config::values::{File, FileKind};
+use crate::config::referenced_file::{File, FileKind};
 use crate::config::{InvalidSetting, at_key};
 
 /// The time allowed for all replicas to restart.

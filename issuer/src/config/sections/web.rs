@@ -8,7 +8,7 @@ use serde::Deserialize;
 
 use crate::config::InvalidSetting;
 use crate::config::headlamp::Headlamp;
-use crate::config::values::File;
+use crate::config::referenced_file::File;
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
