@@ -138,6 +138,10 @@ fn claim_mapping() {
         },
         EmailNotVerified,
         Rule("hd".into()),
+        RuleType {
+            claim: "email_verified".into(),
+            found: "a boolean",
+        },
         Condition {
             location: "claimValidationRules[0]".into(),
             message: "use your work account".into(),

@@ -76,6 +76,11 @@ pub enum Error {
          issuer's configuration requires"
     )]
     Rule(String),
+    #[error(
+        "the claim `{claim}` is {found}, but a required claim matches only strings. Ask your \
+         platform team to check it with an `expression` in `claimValidationRules` instead"
+    )]
+    RuleType { claim: String, found: &'static str },
     #[error("{message} (from {location} in the issuer's configuration)")]
     Condition { location: String, message: String },
     #[error(

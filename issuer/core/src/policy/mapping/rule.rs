@@ -35,10 +35,18 @@ impl RequiredClaim {
     /// As in the API server, only strings match. `null` equals the empty string, but a missing
     /// claim does not.
     pub(super) fn check(&self, token: &TokenClaims<'_>) -> Result<(), Error> {
+        let wrong_type = |found| Error::RuleType {
+            claim: self.claim.clone(),
+            found,
+        };
         let is_match = match token.get(&self.claim) {
             Some(Value::String(text)) => *text == self.value,
             Some(Value::Null) => self.value.is_empty(),
-            _ => false,
+            None => false,
+            Some(Value::Bool(_)) => return Err(wrong_type("a boolean")),
+            Some(Value::Number(_)) => return Err(wrong_type("a number")),
+            Some(Value::Array(_)) => return Err(wrong_type("a list")),
+            Some(Value::Object(_)) => return Err(wrong_type("an object")),
         };
 
         if !is_match {

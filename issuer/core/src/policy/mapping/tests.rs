@@ -130,6 +130,32 @@ fn one_failing_rule_rejects_user() {
 }
 
 #[test]
+fn required_claim_that_is_not_a_string_is_refused_with_its_type() {
+    let required_claim = RequiredClaim {
+        claim: "verified".into(),
+        value: "true".into(),
+    };
+    let mapping = Mapping {
+        rules: vec![Rule::Claim(required_claim)],
+        ..mapping_with_username("claims.sub")
+    };
+
+    for (value, expected) in [
+        (json!(true), "`verified` is a boolean"),
+        (json!(1), "`verified` is a number"),
+        (json!(["true"]), "`verified` is a list"),
+        (json!({"true": true}), "`verified` is an object"),
+        (json!("false"), "does not have the value"),
+    ] {
+        let mut claims = claims();
+        claims.insert("verified".into(), value);
+
+        let error = mapping.identity(&claims, "id", &[]).unwrap_err();
+        assert!(error.to_string().contains(expected), "{error}");
+    }
+}
+
+#[test]
 fn mapping_error_explains_cause() {
     for (text, expected) in [
         ("claims.phone_number", "add the scope `phone`"),
