@@ -1,4 +1,4 @@
-"""Tests of the installer, the test runner, .ci/run and `make image`. Each works in a copy, without a network."""
+"""Tests of the installer, the test runner, .ci/run and the build scripts. Each works in a copy, without a network."""
 
 from __future__ import annotations
 
@@ -89,9 +89,96 @@ class Image(Checkout):
             self.assertIn("no plugin", output)
             self.assertIn(f"/{image} AS", (self.root / "target/image/Containerfile").read_text())
 
+    def containerfile(self) -> str:
+        return (self.root / "target/image/Containerfile").read_text()
+
+    def use_docker(self, script: str) -> None:
+        (self.bin / "podman").unlink()
+        write_program(self.bin / "docker", f'{script}\necho "$@"')
+
+    def test_cross_compiles_on_the_native_architecture(self) -> None:
+        for platform in ("linux/amd64", "linux/amd64/v2"):
+            output = self.build_on_arm("Darwin", platform)
+
+            self.assertRegex(output, f"(?s)needs 4 GiB of memory.*build --platform {platform} ")
+            self.assertNotIn("emulation", output)
+            builder, final = self.containerfile().split("\nFROM scratch\n")
+            self.assertRegex(builder, r"(?s)\nFROM --platform=linux/arm64 .*\nARG CROSS_ARCH=amd64\n")
+            self.assertNotIn("RUN", final)
+
+    def test_only_other_architectures_are_emulated(self) -> None:
+        for platform, is_emulated in (("linux/arm64/v8", False), ("linux/s390x", True)):
+            self.assertEqual("emulation" in self.build_on_arm("Darwin", platform), is_emulated)
+            self.assertNotIn("FROM --platform", self.containerfile())
+            self.assertIn("\nARG CROSS_ARCH=\n", self.containerfile())
+
+    def test_native_architecture_is_that_of_the_container_machine(self) -> None:
+        self.use_docker('[ "$1" != info ] || set -- x86_64')
+
+        self.build_on_arm("Darwin", "linux/arm64")
+
+        self.assertRegex(self.containerfile(), r"(?s)\nFROM --platform=linux/amd64 .*\nARG CROSS_ARCH=arm64\n")
+
+    def test_legacy_builder_builds_each_platform_alone(self) -> None:
+        self.use_docker('[ "$1" != buildx ] || exit 1')
+
+        builds = re.findall(r"(?m)^build --platform (\S+) .* --file (\S+)", self.build_on_arm("Darwin", "linux/amd64"))
+
+        expected = [("linux/arm64", "target/image/Containerfile"), ("linux/amd64", "deploy/Containerfile")]
+        self.assertEqual(builds, expected)
+
     def test_refuses_anything_but_one_linux_platform(self) -> None:
         for platform in ("amd64", "darwin/arm64", "linux/amd64,linux/arm64"):
             self.assertIn("name one Linux platform", self.build_on_arm("Linux", platform, 1))
+
+
+class Build(Checkout):
+    """`deploy/release/build` on arm64, with compilers that print what they are asked to do."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        shutil.copytree(ROOT / "deploy/release", self.root / "deploy/release")
+        for name in ("bash", "cp", "ln", "mkdir", "sort"):
+            (self.bin / name).symlink_to(str(shutil.which(name)))
+        for cpu in ("aarch64", "x86_64"):
+            for program in ("gatepass-issuer", "kubectl-gatepass"):
+                write_program(self.root / f"target/{cpu}-unknown-linux-gnu/release/{program}", cpu)
+
+        write_program(self.bin / "rustc", "echo aarch64-unknown-linux-gnu")
+        write_program(self.bin / "getconf", "echo glibc 2.36")
+        write_program(self.bin / "cargo", 'echo "$* linker=$CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_LINKER"')
+        write_program(self.root / "deploy/release/notices", 'echo notices "$1"')
+        self.environment["HOME"] = str(self.root)
+
+    def built(self) -> set[str]:
+        return {path.name for path in (self.root / "target/dist").iterdir()}
+
+    def test_builds_both_programs_for_this_machine(self) -> None:
+        write_program(self.bin / "cc", "echo Cargo.toml")
+
+        output = self.execute(0, "deploy/release/build")
+
+        self.assertIn("aarch64-unknown-linux-gnu --package=gatepass-issuer --package=kubectl-gatepass", output)
+        self.assertEqual(self.built(), {"gatepass-issuer", "kubectl-gatepass", "kubectl_complete-gatepass"})
+
+    def test_cross_compiles_only_the_issuer_with_the_cross_compiler(self) -> None:
+        write_program(self.bin / "x86_64-linux-gnu-gcc", "echo Cargo.toml")
+
+        output = self.execute(0, "deploy/release/build", "x86_64-unknown-linux-gnu", "gatepass-issuer")
+
+        self.assertIn("x86_64-unknown-linux-gnu --package=gatepass-issuer linker=x86_64-linux-gnu-gcc", output)
+        self.assertIn("notices x86_64-unknown-linux-gnu", output)
+        self.assertEqual(self.built(), {"gatepass-issuer"})
+        self.assertIn("x86_64", (self.root / "target/dist/gatepass-issuer").read_text())
+
+
+class Check(Checkout):
+    def test_clippy_may_warn(self) -> None:
+        (self.root / "tests/scripts").mkdir()
+        shutil.copy(ROOT / "tests/scripts/check", self.root / "tests/scripts")
+        write_program(self.bin / "cargo", 'case "$*" in *"-D warnings"*) exit 1 ;; esac; echo "$1"')
+
+        self.assertIn("clippy", self.execute(0, "tests/scripts/check"))
 
 
 class Setup(Checkout):

@@ -56,8 +56,7 @@ fn attack_table_references_exist() {
         for (cell, is_test) in [(cells[1], false), (cells[2], true)] {
             let (mut file_text, mut haystack) = (String::new(), &all_sources);
             let parts: Vec<_> = cell.split('`').collect();
-            for part in parts.chunks_exact(2) {
-                let (separator, name) = (part[0], part[1]);
+            for &[separator, name] in parts.as_chunks::<2>().0 {
                 let is_file = [".rs", ".yaml", ".toml", ".md"]
                     .iter()
                     .any(|extension| name.ends_with(extension));
