@@ -14,6 +14,7 @@ jobs:
     container: # the tests need Debian and root; it is privileged because the group `node` starts a Kubernetes node
       image: rust:1.95-bookworm
       options: --privileged --cgroupns=host
+      volumes: ['/usr/local/lib/android:/unused/android', '/usr/local/.ghcup:/unused/haskell']
     env:
       CARGO_INCREMENTAL: 0
       CACHED: |
@@ -22,6 +23,10 @@ jobs:
         !target/e2e
         !target/test-logs
     steps:
+    # GitHub promises 14 GB, and a job can need more: see tests/README.md. This frees about 14 GB.
+    - name: Delete the runner's Android and Haskell toolchains
+      if: runner.environment == 'github-hosted'
+      run: find /unused -mindepth 2 -delete
     - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
       with: {persist-credentials: false, fetch-depth: 0} # the previous release is built from the history
     - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
