@@ -6,10 +6,14 @@
 //!   a Secret.
 //! - [`publish`] publishes the serving CA for ingress controllers.
 //! - `pods` signs PodCertificateRequests with a separate CA.
-//! - `pki` creates CA and TLS certificates, and reads PEM files.
+//! - `pki` creates CA and TLS certificates, and reads certificate files.
+//! - `private_key` reads key files.
+//! - `verify` checks that clients would accept a generated certificate.
 
 pub mod keys;
 pub(crate) mod pki;
 pub(crate) mod pods;
+pub(crate) mod private_key;
 pub mod publish;
 pub mod signer;
+pub(crate) mod verify;

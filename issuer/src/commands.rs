@@ -155,9 +155,10 @@ fn run_check(config_file: &Path, online: bool, clock: Clock) -> Result<(), Comma
     };
     let file = config_file.display();
     let details = format!(
-        "cluster {}, {} identity provider(s)\n{}\n{}\nEach user runs this once:\n  {}\n",
+        "cluster {}, {} identity provider(s)\n{}{}\n{}\nEach user runs this once:\n  {}\n",
         config.cluster.id,
         config.cluster.authenticators.len(),
+        check::required_claims::describe(&config.cluster),
         rotate::describe(&config.keys, clock()),
         check::algorithms::describe(&configuration, &config, clock()),
         setup_line(&config.cluster.url, config.cluster.issuer_ca.as_deref())
@@ -215,6 +216,7 @@ fn offline_problems(
         ))
         .chain(check::keys::check_expiries(&config.expiries, clock()))
         .chain(check::keys::check_serving_chain(config, clock()))
+        .chain(check::keys::check_cas(config))
         .collect()
 }
 

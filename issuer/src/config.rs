@@ -16,6 +16,7 @@
 pub mod active;
 pub(crate) mod authenticators;
 mod build;
+mod ca_problems;
 mod deserialize;
 mod error;
 pub mod expiry;

@@ -206,6 +206,37 @@ fn check_rejects_overlapping_group_prefixes() {
     }
 }
 
+#[test]
+fn check_names_the_required_claims_of_each_provider() {
+    let dir = tempfile::tempdir().unwrap();
+    let config = init(dir.path());
+    let mut yaml: Value =
+        serde_saphyr::from_str(&std::fs::read_to_string(&config).unwrap()).unwrap();
+    let provider = |name: &str, rules: Value| {
+        json!({
+            "issuer": {"url": format!("https://{name}.test"), "audiences": ["gatepass"]},
+            "claimMappings": {"username": {"claim": "sub", "prefix": name}},
+            "claimValidationRules": rules,
+        })
+    };
+    let rules = json!([
+        {"claim": "hd", "requiredValue": "example.com"},
+        {"expression": "claims.active == true"},
+    ]);
+    yaml["authentication"] = json!({"jwt": [provider("own", rules), provider("open", json!([]))]});
+    std::fs::write(&config, yaml.to_string()).unwrap();
+
+    let (code, stdout, stderr) = run(&["check", "--config", &config]);
+
+    assert_eq!(code, Some(0), "{stderr}");
+    for expected in [
+        r#"Required claims from https://own.test: hd="example.com", the expression "claims.active == true""#,
+        "Required claims from https://open.test: none",
+    ] {
+        assert!(stdout.lines().any(|line| line == expected), "{stdout}");
+    }
+}
+
 fn get(address: &str, path: &str) -> String {
     let mut stream = TcpStream::connect(address).unwrap();
     write!(

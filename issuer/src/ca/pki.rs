@@ -23,12 +23,16 @@ use x509_parser::extensions::GeneralName;
 use x509_parser::pem::Pem;
 use zeroize::Zeroizing;
 
+use super::private_key::{self, KeyError};
+
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ServingError {
     #[error("the CA is not a PEM-encoded X.509 certificate")]
     InvalidCa,
     #[error("the key does not match the CA certificate")]
     KeyMismatch,
+    #[error(transparent)]
+    Key(#[from] KeyError),
     #[error(transparent)]
     Signing(#[from] rcgen::Error),
 }
@@ -168,7 +172,7 @@ pub(crate) fn serving_certificate(
     key: &str,
     url: &Url,
 ) -> Result<PemPair, ServingError> {
-    let key = KeyPair::from_pem(key)?;
+    let key = private_key::read_key_pair(key)?;
     let (_, pem) =
         x509_parser::pem::parse_x509_pem(ca.as_bytes()).map_err(|_| ServingError::InvalidCa)?;
     let parsed = pem.parse_x509().map_err(|_| ServingError::InvalidCa)?;

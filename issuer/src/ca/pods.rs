@@ -2,8 +2,8 @@
 //! API server checks that a request names the pod's own service account.
 //!
 //! Every replica signs every request, and the API server keeps the first certificate that is
-//! written. A request is never marked as failed or denied, because both states are final and would
-//! prevent a retry.
+//! written. A request is denied only for its key type. After any other error it stays pending,
+//! because a denial is final and would prevent a retry.
 
 mod pod_ca;
 
@@ -12,6 +12,7 @@ use std::time::Duration;
 use data_encoding::BASE64;
 use futures_util::TryStreamExt as _;
 use gatepass_core::audit_context::AuditContext;
+use gatepass_core::timestamp::Timestamp;
 use kube::Client;
 use kube::api::{
     Api, ApiResource, DynamicObject, GroupVersionKind, ListParams, Patch, PatchParams,
@@ -153,12 +154,23 @@ impl PodSigner {
 
         let now = (self.clock)();
         let not_before = now - BACKDATE;
-        let certificate = self.ca.sign(
+        let signed = self.ca.sign(
             &namespace,
             service_account,
             &public_key(spec)?,
             (not_before, not_before + LIFETIME),
-        )?;
+        );
+        if signed == Err(rcgen::Error::UnsupportedSignatureAlgorithm) {
+            tracing::warn!(
+                namespace,
+                name,
+                "denied a pod certificate for an unsupported key type"
+            );
+            return self
+                .write_status(request, resource, unsupported_key_status(now))
+                .await;
+        }
+        let certificate = signed?;
 
         let mut audit_context = AuditContext::default();
         audit_context.add("namespace", &namespace);
@@ -177,18 +189,30 @@ impl PodSigner {
         };
         self.audit.record(&record).await?;
 
-        let status = Patch::Merge(json!({
+        let status = json!({
+            "conditions": [{"type": "Issued", "status": "True", "reason": "Issued", "message": "", "lastTransitionTime": now.to_rfc3339()}],
+            "certificateChain": certificate,
+            "notBefore": not_before.to_rfc3339(), "beginRefreshAt": (not_before + RENEW_AFTER).to_rfc3339(),
+            "notAfter": (not_before + LIFETIME).to_rfc3339(),
+        });
+        self.write_status(request, resource, status).await
+    }
+
+    /// Also succeeds if another replica has responded first, or if the request is gone.
+    async fn write_status(
+        &self,
+        request: &Object,
+        resource: &ApiResource,
+        status: Value,
+    ) -> Result<(), BoxError> {
+        let patch = Patch::Merge(json!({
             "metadata": {"resourceVersion": request.resource_version()},
-            "status": {
-                "conditions": [{"type": "Issued", "status": "True", "reason": "Issued", "message": "", "lastTransitionTime": now.to_rfc3339()}],
-                "certificateChain": certificate,
-                "notBefore": not_before.to_rfc3339(), "beginRefreshAt": (not_before + RENEW_AFTER).to_rfc3339(),
-                "notAfter": (not_before + LIFETIME).to_rfc3339(),
-            },
+            "status": status,
         }));
+        let namespace = request.namespace().unwrap_or_default();
         let api = Api::<Object>::namespaced_with(self.client.clone(), &namespace, resource);
         match api
-            .patch_status(&name, &PatchParams::default(), &status)
+            .patch_status(&request.name_any(), &PatchParams::default(), &patch)
             .await
         {
             Err(kube::Error::Api(status)) if matches!(&*status.reason, CONFLICT | NOT_FOUND) => {
@@ -197,6 +221,17 @@ impl PodSigner {
             result => Ok(result.map(drop)?),
         }
     }
+}
+
+/// Kubernetes defines this reason for a signer that does not support the pod's key type.
+fn unsupported_key_status(now: Timestamp) -> Value {
+    json!({"conditions": [{
+        "type": "Denied",
+        "status": "True",
+        "reason": "UnsupportedKeyType",
+        "message": "Gatepass does not support this key type: set keyType to ECDSAP256 or ECDSAP384",
+        "lastTransitionTime": now.to_rfc3339(),
+    }]})
 }
 
 fn is_pending(request: &Object) -> bool {
@@ -217,3 +252,6 @@ fn public_key(spec: &Value) -> Result<Vec<u8>, BoxError> {
             .to_vec()),
     }
 }
+
+#[cfg(test)]
+mod tests;

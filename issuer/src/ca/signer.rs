@@ -26,10 +26,9 @@ use gatepass_core::refusal::Refusal;
 use gatepass_core::timestamp::Timestamp;
 use key_service::verified_signature;
 pub(crate) use key_service::{KeyMatch, KeyService, compare_key, create_ca};
-use rustls::pki_types::PrivateKeyDer;
-use rustls::pki_types::pem::PemObject as _;
 pub use vault::Vault;
 
+use super::private_key;
 use crate::telemetry::audit::Audited;
 
 /// The CA that signs user certificates.
@@ -110,7 +109,7 @@ impl fmt::Debug for Signer {
 }
 
 fn parse_key_pair(pem: &str) -> Result<EcdsaKeyPair, LoadError> {
-    let key = PrivateKeyDer::from_pem_slice(pem.as_bytes()).map_err(|_| LoadError::Key)?;
+    let key = private_key::read(pem)?;
 
     // This reads both PKCS#8 and SEC 1.
     let parse_as = |algorithm: KeyAlgorithm| {

@@ -10,6 +10,7 @@ mod kits;
 pub(super) mod pasted;
 mod provider;
 mod proxy;
+pub(super) mod required_claims;
 pub(super) mod screen;
 mod verbs;
 

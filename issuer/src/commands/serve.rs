@@ -392,6 +392,10 @@ fn log_configuration_warnings(configuration: &Configuration, config: &RuntimeCon
         tracing::error!(%error, "notifications will fail until this is fixed");
     }
 
+    for problem in &config.ca_problems {
+        problem.log();
+    }
+
     if configuration.authentication.jwt.is_empty() {
         tracing::warn!(
             "no identity provider is configured: users cannot log in until you add one to \

@@ -21,6 +21,7 @@ use x509_cert::der::pem::LineEnding;
 use x509_cert::der::{Encode as _, EncodePem as _};
 
 use super::authenticators::build_authenticators;
+use super::ca_problems::{self, CaProblem};
 use super::expiry::{self, Expiry};
 use super::file::{self, Configuration, Expected};
 use super::referenced_file::File;
@@ -36,6 +37,7 @@ use super::{ConfigError, InvalidSetting, at_key};
 use crate::ca::keys::secret::entries;
 use crate::ca::pki::{self, PemPair};
 use crate::ca::pods::PodCa;
+use crate::ca::private_key;
 use crate::ca::signer::{CaCertificate, Signer};
 use crate::server::{
     AnyClientVerifier, ClientAuthMode, ClientCa, ListenerConfig, TerminatingProxies, TlsError,
@@ -51,6 +53,7 @@ pub struct RuntimeConfig {
     pub keys: LoadedKeys,
     pub expiries: Vec<Expiry>,
     pub serving_chain: Option<ServingChain>,
+    pub(crate) ca_problems: Vec<CaProblem>,
     /// Signs pod certificates.
     pub(crate) pod_ca: Option<PodCa>,
     pub web: Web,
@@ -134,6 +137,13 @@ impl RuntimeConfig {
         let notifications = notifications.map(|section| section.build(directory));
 
         let (tls, validity) = load_listener(config, &key_pair, client_auth, now)?;
+        let ca_problems = [
+            ca_problems::of_serving_ca(config, &key_pair.certificate, now),
+            pod_ca
+                .as_ref()
+                .and_then(|ca| ca_problems::of_pod_ca(ca, now)),
+        ];
+
         Ok(Self {
             recording: recording.transpose()?,
             notifications: notifications.transpose()?.map(Arc::new),
@@ -143,6 +153,7 @@ impl RuntimeConfig {
             keys,
             expiries: expiry::list(config, signer.ca().validity()),
             serving_chain: ServingChain::new(config),
+            ca_problems: ca_problems.into_iter().flatten().collect(),
             signer: Arc::new(signer),
             tls,
             validity,
@@ -437,6 +448,8 @@ fn build_webhooks(
     }
 
     let file::WebhookTls { certificate, key } = &webhooks.tls;
+    private_key::read(&key.text).map_err(at_key("webhooks.tls"))?;
+
     // Every API server that can use these webhooks supports TLS 1.3.
     let tls = server_config(
         &certificate.text,

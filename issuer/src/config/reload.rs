@@ -241,6 +241,9 @@ impl Reloader {
             .unwrap_or_else(|_| Err(reject(InvalidSetting::without_key(PANIC_MESSAGE))))?;
         let jwks = JwksSources::reusing(config.cluster.idps(), &self.targets.config.load().jwks)
             .map_err(|error| reject(InvalidSetting::new("authentication.jwt", error)))?;
+        for problem in &config.ca_problems {
+            problem.log();
+        }
         self.apply(config, jwks);
         self.signer = effective.signer;
 

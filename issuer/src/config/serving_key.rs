@@ -6,12 +6,14 @@ use url::Url;
 use super::file::Listen;
 use super::{InvalidSetting, at_key};
 use crate::ca::pki::{self, PemPair};
+use crate::ca::private_key;
 use crate::server::TlsVersion;
 
 /// Returns the configured certificate, or a new one signed by `authority`.
 pub(super) fn serving_key_pair(listen: &Listen, url: &str) -> Result<PemPair, InvalidSetting> {
     let key = &listen.tls.key.text;
     if let Some(certificate) = &listen.tls.certificate {
+        private_key::read(key).map_err(at_key("listen.tls"))?;
         let (certificate, key) = (certificate.text.clone(), key.clone());
         return Ok(PemPair { certificate, key });
     }

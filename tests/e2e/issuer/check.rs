@@ -2,6 +2,7 @@
 
 mod alerts;
 mod impersonation;
+mod supplied_cas;
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;

@@ -1,12 +1,17 @@
 //! The CA for pod certificates, and their certificate profile.
 
+use gatepass_algorithm::KeyAlgorithm;
 use gatepass_core::timestamp::Timestamp;
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
-use rcgen::{CertificateParams, Issuer, KeyPair, KeyUsagePurpose, SanType, SubjectPublicKeyInfo};
+use rcgen::{
+    CertificateParams, Issuer, KeyPair, KeyUsagePurpose, PublicKeyData as _, SanType,
+    SubjectPublicKeyInfo,
+};
 use url::Url;
 
-use crate::ca::pki;
 use crate::ca::signer::{CaCertificate, LoadError, Signer};
+use crate::ca::verify::{CaDefect, verify_generated};
+use crate::ca::{pki, private_key};
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PodCaError {
@@ -45,14 +50,33 @@ impl PodCa {
         if signer.ca().public_key() == user_ca.public_key() {
             return Err(PodCaError::SameAsUserCa);
         }
+
+        let key = private_key::read_key_pair(key).map_err(LoadError::from)?;
         Ok(Self {
             bundle: certificates.to_owned(),
-            issuer: Issuer::from_ca_cert_pem(certificates, KeyPair::from_pem(key)?)?,
+            issuer: Issuer::from_ca_cert_pem(certificates, key)?,
             trust_domain: Url::parse(url)?
                 .host_str()
                 .unwrap_or_default()
                 .replace(['[', ']', ':'], "-"),
         })
+    }
+
+    /// Signs a certificate for a key that is then discarded, and verifies it as a pod would.
+    pub(crate) fn verify_sample(&self, now: Timestamp) -> Result<(), CaDefect> {
+        let validity = (now, now + super::LIFETIME);
+        let sample = KeyPair::generate_for(pki::rcgen_algorithm(KeyAlgorithm::DEFAULT))
+            .and_then(|key| {
+                self.sign(
+                    "default",
+                    "default",
+                    &key.subject_public_key_info(),
+                    validity,
+                )
+            })
+            .map_err(|error| CaDefect::Other(error.into()))?;
+
+        verify_generated(&sample, &self.bundle, "default.default.svc", now)
     }
 
     /// Signs a certificate for a service account and returns it as PEM. `key` is a
@@ -93,8 +117,6 @@ impl PodCa {
 
 #[cfg(test)]
 mod tests {
-    use gatepass_algorithm::KeyAlgorithm;
-
     use super::*;
 
     #[test]

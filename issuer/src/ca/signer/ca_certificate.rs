@@ -11,6 +11,7 @@ use x509_cert::name::Name;
 
 use super::certificate::key_id;
 use crate::ca::pki;
+use crate::ca::private_key::KeyError;
 
 /// The certificate of the user CA, without its private key.
 #[derive(Clone, Debug)]
@@ -30,6 +31,8 @@ pub enum LoadError {
     Certificate,
     #[error("the certificate's key is not supported: use a CA with an ECDSA P-256 or P-384 key")]
     UnsupportedAlgorithm,
+    #[error(transparent)]
+    KeyFile(#[from] KeyError),
     #[error("the key is not a P-256 or P-384 private key in PEM (PKCS#8 or SEC 1)")]
     Key,
     #[error("the key does not match the certificate")]

@@ -41,6 +41,13 @@ pub(crate) fn check_serving_chain(config: &RuntimeConfig, now: Timestamp) -> Opt
     Some(Warning(problem.to_string()))
 }
 
+pub(crate) fn check_cas(config: &RuntimeConfig) -> impl Iterator<Item = CheckResult> {
+    config.ca_problems.iter().map(|problem| {
+        let result = if problem.is_certain { Failed } else { Warning };
+        result(problem.message.clone())
+    })
+}
+
 /// Warns if users pin a short-lived CA. Tools replace such a CA before it is near its expiry, so no
 /// other warning would precede the outage.
 pub(crate) fn check_pinned_ca(cluster: &Cluster) -> Option<CheckResult> {

@@ -17,13 +17,11 @@ use gatepass_text::Reader;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use rcgen::KeyPair;
-use rustls::pki_types::PrivateKeyDer;
-use rustls::pki_types::pem::PemObject as _;
 use x509_cert::Certificate;
 use zeroize::Zeroizing;
 
 use crate::ca::keys::{GenerateError, generate};
-use crate::ca::pki;
+use crate::ca::{pki, private_key};
 
 pub(crate) const CA_CERTIFICATE: &str = "ca.crt";
 pub(crate) const CA_KEY: &str = "ca.key";
@@ -182,8 +180,7 @@ pub(crate) fn parse_marker_key(text: &str) -> Option<MarkerKey> {
 pub(crate) fn fingerprints(file: &str) -> Vec<String> {
     let pem = pki::extract_certificates(file.as_bytes()).unwrap_or_default();
     let certificates = Certificate::load_pem_chain(pem.as_bytes()).unwrap_or_default();
-    let private_key = PrivateKeyDer::from_pem_slice(file.as_bytes()).ok();
-    let key_pair = private_key.and_then(|key| KeyPair::try_from(&key).ok());
+    let key_pair = private_key::read_key_pair(file).ok();
     let certified = certificates.iter().map(|certificate| {
         let key = certificate.tbs_certificate().subject_public_key_info();
         key.subject_public_key.raw_bytes()
