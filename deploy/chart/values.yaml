@@ -139,6 +139,9 @@ tolerations: []
 affinity: {}
 # Replaces the default constraints, which spread the pods over nodes and zones. `labelSelector` defaults to the issuer's pods.
 topologySpreadConstraints: []
+# Entries for the pods' /etc/hosts, such as [{ip: 10.96.0.20, hostnames: [idp.example.com]}]. Use this if the identity provider runs in
+# the cluster, and pods can reach only its Service.
+hostAliases: []
 # The pods' PriorityClass. Defaults to global.priorityClassName.
 priorityClassName: ""
 # Labels for all objects, including the pods. They are added to global.commonLabels.
@@ -251,6 +254,9 @@ tls:
   # the Service has no port 80. The pods do not start until the certificate exists. The certificate has no common name, so use
   # `tls.secret` if your CA requires one, as Vault does by default.
   issuerRef: {}
+  # The `privateKey` of cert-manager's Certificate, such as {algorithm: ECDSA, size: 384, rotationPolicy: Always}. By default, cert-manager
+  # generates an RSA-2048 key. A change reissues the certificate.
+  privateKey: {}
   # The PEM CA of the serving certificate, if that CA is private. Users and break-glass kits pin it, so it must keep its key for years.
   # With cert-manager's defaults, a CA gets a new key after 60 days, which locks every user out. A CA that is renewed with the same key
   # does so too when its first certificate expires, unless users have repeated `setup`. See docs/helm-chart.md.

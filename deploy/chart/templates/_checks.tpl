@@ -3,6 +3,7 @@
 {{- include "gatepass.checkSections" . }}
 {{- include "gatepass.checkUrls" . }}
 {{- include "gatepass.checkCAs" . }}
+{{- include "gatepass.checkPrivateKey" . }}
 {{- include "gatepass.checkNotifications" . }}
 {{- include "gatepass.checkLabels" . }}
 {{- include "gatepass.checkLifetimes" . }}
@@ -48,6 +49,12 @@
 {{- end }}
 {{- end }}
 
+{{- define "gatepass.checkPrivateKey" -}}
+{{- if and .Values.tls.privateKey (not .Values.tls.issuerRef) }}
+{{- fail "tls.privateKey needs tls.issuerRef, because it applies only to a certificate from cert-manager: set tls.issuerRef, or remove tls.privateKey" }}
+{{- end }}
+{{- end }}
+
 {{- define "gatepass.checkNotifications" -}}
 {{- with .Values.notifications }}
 {{- if not (regexMatch "^[a-z0-9.-]*$" (.secret | default "")) }}
@@ -77,6 +84,13 @@
 {{- end }}
 
 {{- define "gatepass.checkProviders" -}}
+{{- /* From 4.2, Helm drops a dependency's nulls before the schema can refuse them. YAML reads {hd:example.com} as a key with a null. */}}
+{{- $isEmptyMap := and (kindIs "map" .Values.idp.requiredClaims) (empty .Values.idp.requiredClaims) }}
+{{- if $isEmptyMap }}
+{{- if and (semverCompare ">=4.2.0-0" .Capabilities.HelmVersion.Version) (not .Chart.IsRoot) }}
+{{- fail "idp.requiredClaims is empty, so no claim would be required. Helm drops a key that is mistyped or has no value: write {hd: example.com}, with a colon and a space. To require no claim, remove idp.requiredClaims" }}
+{{- end }}
+{{- end }}
 {{- if and .Values.idp.requiredClaims (.Values.config.authentication).jwt }}
 {{- fail "config.authentication.jwt replaces the provider in idp, so idp.requiredClaims would not be enforced: move the claims to that entry's claimValidationRules" }}
 {{- end }}

@@ -14,5 +14,8 @@ spec:
   {{- if and $isAddress (include "gatepass.config" $ | fromYaml).listen.terminatingProxy }}
   dnsNames: [{{ $name | quote }}]
   {{- end }}
+  {{- with $.Values.tls.privateKey }}
+  privateKey: {{- toYaml . | nindent 4 }}
+  {{- end }}
   issuerRef: {{- toYaml . | nindent 4 }}
 {{- end }}

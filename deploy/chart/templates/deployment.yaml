@@ -73,6 +73,9 @@ spec:
       {{- with .Values.affinity }}
       affinity: {{- toYaml . | nindent 8 }}
       {{- end }}
+      {{- with .Values.hostAliases }}
+      hostAliases: {{- toYaml . | nindent 6 }}
+      {{- end }}
       topologySpreadConstraints:
       {{- range .Values.topologySpreadConstraints }}
       {{- $ownPods := dict "matchLabels" (include "gatepass.selector" $ | fromYaml) }}

@@ -1,6 +1,7 @@
 //! The chart's workload values, as `helm template` renders them.
 
 mod break_glass;
+mod dependency;
 mod nulls;
 
 use std::fs;
@@ -124,6 +125,7 @@ fn workload_values_reach_the_pod() {
         "tolerations": [{"key": "CriticalAddonsOnly", "operator": "Exists"}],
         "affinity": {"nodeAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": []}},
         "priorityClassName": "system-cluster-critical",
+        "hostAliases": [{"ip": "10.96.0.20", "hostnames": ["idp.example.com"]}],
         "topologySpreadConstraints": [{
             "topologyKey": "rack",
             "maxSkew": 1,
@@ -145,7 +147,12 @@ fn workload_values_reach_the_pod() {
     });
     let rendered = Rendered::new(&values);
     let (pod, deployment) = (rendered.pod(), &rendered.get("Deployment")["spec"]);
-    for key in ["tolerations", "affinity", "priorityClassName"] {
+    for key in [
+        "tolerations",
+        "affinity",
+        "priorityClassName",
+        "hostAliases",
+    ] {
         assert_eq!(pod[key], values[key], "{key}");
     }
     let mut spread = values["topologySpreadConstraints"].clone();
@@ -488,6 +495,32 @@ fn selects_linux_nodes_unless_the_values_name_a_system() {
         let labels = json!({label: "other"});
         assert_eq!(selector(&labels), labels);
     }
+}
+
+#[test]
+#[ignore = "chart: needs Helm"]
+fn null_removes_the_node_selector() {
+    let rendered = Rendered::new(&json!({"nodeSelector": {"kubernetes.io/os": null}}));
+
+    let selector = rendered.pod()["nodeSelector"].as_object();
+    assert!(
+        selector.is_none_or(|labels| labels.is_empty()),
+        "{selector:?}"
+    );
+}
+
+#[test]
+#[ignore = "chart: needs Helm"]
+fn private_key_settings_reach_the_certificate_or_are_refused() {
+    let key = json!({"algorithm": "ECDSA", "size": 384, "rotationPolicy": "Always"});
+    let spec = |tls| Rendered::new(&json!({"tls": tls})).get("Certificate")["spec"].clone();
+
+    let chosen = spec(json!({"issuerRef": {"name": "ca"}, "privateKey": key}));
+    assert_eq!(chosen["privateKey"], key);
+    let default = spec(json!({"issuerRef": {"name": "ca"}}));
+    assert_eq!(default.get("privateKey"), None);
+
+    expect_rejected(&json!({"tls": {"privateKey": key}}), "needs tls.issuerRef");
 }
 
 #[test]
