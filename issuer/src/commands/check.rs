@@ -50,15 +50,23 @@ pub enum CheckResult {
 
 use CheckResult::{Failed, Passed, Warning};
 
+impl CheckResult {
+    /// The word that starts the result's line.
+    fn label(&self) -> &'static str {
+        match self {
+            Passed(_) => "ok",
+            Warning(_) => "WARNING",
+            Failed(_) => "FAILED",
+        }
+    }
+}
+
 impl fmt::Display for CheckResult {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (state, message) = match self {
-            Passed(message) => ("ok", message),
-            Warning(message) => ("WARNING", message),
-            Failed(message) => ("FAILED", message),
-        };
+        let label = self.label();
+        let (Passed(message) | Warning(message) | Failed(message)) = self;
         // Parts of the message come from remote servers.
-        write!(f, "{state:<LABEL_WIDTH$}{}", sanitize(message, 2000))
+        write!(f, "{label:<LABEL_WIDTH$}{}", sanitize(message, 2000))
     }
 }
 

@@ -16,8 +16,8 @@ pub(crate) fn format(result: &CheckResult, screen: Screen) -> String {
         CheckResult::Failed(_) => (Tone::Failure, line),
     };
 
-    let (label, message) = text.split_at(text.find(' ').unwrap_or_default());
-    screen.paint(tone, label) + message
+    let label = result.label();
+    screen.paint(tone, label) + &text[label.len()..]
 }
 
 /// Names the API server in the notice of a wait.
