@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use gatepass_break_glass::kit::Kit;
+use gatepass_break_glass::kit::{Kit, KitAlgorithm};
 use serde::Deserialize;
 use url::Url;
 
@@ -26,21 +26,24 @@ pub struct BreakGlassKit {
     pub fleet: bool,
 }
 
+const NEW_KIT: &str = "create a kit for this cluster with `kubectl gatepass break-glass init`, or \
+    add `--fleet NAME` to create one for several clusters";
+
 /// The reason why a kit is rejected.
 #[derive(Debug, thiserror::Error)]
 enum KitError {
     #[error("{}: {}", .0.display(), .1)]
     Invalid(PathBuf, String),
-    #[error(
-        "this break-glass kit is for the issuer {issuer}, not for {url}: create a kit for this \
-         cluster with `kubectl gatepass break-glass init`"
-    )]
+    #[error("this break-glass kit is for the issuer {issuer}, not for {url}: {NEW_KIT}")]
     OtherIssuer { issuer: String, url: String },
     #[error(
-        "this break-glass kit was created for the API server {server}, without an issuer URL: if \
-         that is this cluster's API server, confirm it by adding `issuer: {url}` to this entry"
+        "this break-glass kit was created for the server {server}, without an issuer URL. If that \
+         is another cluster's gateway or API server, {NEW_KIT}. Only if it is this cluster's API \
+         server, confirm that by adding `issuer: {url}` to this entry"
     )]
     NoIssuer { server: String, url: String },
+    #[error("this break-glass kit is for the gateway {server}, not for {url}: {NEW_KIT}")]
+    OtherGateway { server: String, url: String },
     #[error(
         "this break-glass kit is for the fleet {0}: to give its holders emergency access to this \
          cluster too, add `fleet: true` to this entry"
@@ -97,10 +100,15 @@ impl BreakGlassKit {
                 issuer: issuer.clone(),
                 url: url.to_owned(),
             }),
-            (None, Some(server)) if !is_own_url(&server.url) => Err(KitError::NoIssuer {
-                server: server.url.clone(),
-                url: url.to_owned(),
-            }),
+            (None, Some(server)) if !is_own_url(&server.url) => {
+                let (server, url) = (server.url.clone(), url.to_owned());
+                Err(match kit.algorithm() {
+                    KitAlgorithm::Ed25519 => KitError::NoIssuer { server, url },
+                    // No API server accepts such a kit, so its server is another gateway. With
+                    // `issuer`, one approval would open both clusters.
+                    KitAlgorithm::EcdsaP384 => KitError::OtherGateway { server, url },
+                })
+            }
             _ => Ok(kit),
         }
     }
@@ -109,6 +117,7 @@ impl BreakGlassKit {
 #[cfg(test)]
 mod tests {
     use fakes::quorum::Quorum;
+    use gatepass_break_glass::kit::{SYSTEM_CAS, Server};
 
     use super::*;
 
@@ -177,6 +186,39 @@ mod tests {
                 .unwrap(),
             "breakGlass"
         );
+    }
+
+    fn entry_of_other_gateway(algorithm: KitAlgorithm) -> BreakGlassKit {
+        let server = Server {
+            url: OTHER_ISSUER.into(),
+            ca: SYSTEM_CAS.into(),
+            issuer: None,
+        };
+        let mut entry = entry(OTHER_ISSUER, None, None);
+        *entry.kit.text = Quorum::generate(Some(server), algorithm)
+            .kit
+            .file_contents();
+        entry
+    }
+
+    #[test]
+    fn advises_a_new_kit_instead_of_another_gateways() {
+        let refusal = |algorithm| {
+            let entry = entry_of_other_gateway(algorithm);
+            entry.verify(THIS_ISSUER).unwrap_err().to_string()
+        };
+
+        insta::assert_snapshot!(refusal(KitAlgorithm::EcdsaP384), @"this break-glass kit is for the gateway https://other.example.com, not for https://gatepass.example.com: create a kit for this cluster with `kubectl gatepass break-glass init`, or add `--fleet NAME` to create one for several clusters");
+        insta::assert_snapshot!(refusal(KitAlgorithm::Ed25519), @"this break-glass kit was created for the server https://other.example.com, without an issuer URL. If that is another cluster's gateway or API server, create a kit for this cluster with `kubectl gatepass break-glass init`, or add `--fleet NAME` to create one for several clusters. Only if it is this cluster's API server, confirm that by adding `issuer: https://gatepass.example.com` to this entry");
+    }
+
+    #[test]
+    fn accepts_another_gateways_kit_once_confirmed() {
+        let entry = BreakGlassKit {
+            issuer: Some(THIS_ISSUER.into()),
+            ..entry_of_other_gateway(KitAlgorithm::EcdsaP384)
+        };
+        assert!(entry.verify(THIS_ISSUER).is_ok());
     }
 
     #[test]
