@@ -42,6 +42,11 @@ pub struct IdentityError {
 /// Maximum accepted scrypt work factor, as a power of two.
 pub(crate) const MAX_WORK_FACTOR: u8 = 22;
 
+/// The stanzas that age writes for `age1tag1…` and `age1tagpq1…` keys. Only an age plugin can
+/// decrypt them, and older plugins ignore these versions.
+pub(crate) const TAG_STANZA: &str = "p256tagv2";
+pub(crate) const POST_QUANTUM_TAG_STANZA: &str = "mlkem768p256tagv2";
+
 /// A parsed age recipient.
 enum Key {
     X25519(age::x25519::Recipient),
@@ -114,6 +119,16 @@ impl fmt::Display for Key {
 /// encrypt to, and converts the others to their canonical form.
 pub fn parse_recipients<T: AsRef<str>>(strings: &[T]) -> Result<Recipients, RecipientError> {
     Recipients::parse_with(strings, |text| Key::parse(text).map(|key| key.to_string()))
+}
+
+/// The stanza that the holder's age plugin must support, if the holder has a tagged key.
+pub fn required_plugin_stanza(recipients: &Recipients) -> Option<&'static str> {
+    let mut keys = recipients.as_strings().iter();
+    keys.find_map(|text| match Key::parse(text)? {
+        Key::Tag(_) => Some(TAG_STANZA),
+        Key::TaggedPostQuantum(_) => Some(POST_QUANTUM_TAG_STANZA),
+        Key::X25519(_) | Key::PostQuantum(_) | Key::Ssh(_) | Key::Plugin(_) => None,
+    })
 }
 
 /// Rejects a post-quantum key beside a key that age would refuse in the same file. Only an age

@@ -15,7 +15,9 @@ use gatepass_break_glass::name::{Escaped, Name};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-use crate::encryption::{MAX_WORK_FACTOR, Prompter, age_recipients, error_summary};
+use crate::encryption::{
+    MAX_WORK_FACTOR, POST_QUANTUM_TAG_STANZA, Prompter, TAG_STANZA, age_recipients, error_summary,
+};
 use crate::scheme;
 use crate::share::{Secret, Share};
 
@@ -34,6 +36,13 @@ pub enum ShareError {
          run: kubectl gatepass break-glass verify FILE"
     )]
     WrongKey,
+    /// The file is encrypted to a tagged key, and has this stanza for it.
+    #[error(
+        "none of the given keys can decrypt this share file. If the key is right, update its age \
+         plugin to a version that supports {0}. To list each holder's public keys, run: kubectl \
+         gatepass break-glass verify FILE"
+    )]
+    WrongKeyOrOldPlugin(&'static str),
     /// The passphrase of the holder's private key or of the share file is wrong.
     #[error("incorrect passphrase")]
     WrongPassphrase,
@@ -119,6 +128,12 @@ impl ShareFile {
         String::from_utf8_lossy(&self.ciphertext).contains(&format!("\n-> {key_type} "))
     }
 
+    fn tag_stanza(&self) -> Option<&'static str> {
+        [TAG_STANZA, POST_QUANTUM_TAG_STANZA]
+            .into_iter()
+            .find(|stanza| self.has_recipient_type(stanza))
+    }
+
     /// Whether the text is a share file or a part of one, rather than a kit's own file.
     pub fn resembles(text: &str) -> bool {
         text.contains(INTRODUCTION) || text.contains(AGE_LABEL)
@@ -169,9 +184,10 @@ impl Share {
         keys: &[Box<dyn age::Identity>],
         prompter: &dyn Prompter,
     ) -> Result<Self, ShareError> {
-        let ShareFile { kit, ciphertext } = ShareFile::parse(file)?;
+        let file = ShareFile::parse(file)?;
 
-        let decryptor = Decryptor::new_buffered(ciphertext.as_slice()).map_err(decrypt_error)?;
+        let decryptor =
+            Decryptor::new_buffered(file.ciphertext.as_slice()).map_err(decrypt_error)?;
         let reader = if decryptor.is_scrypt() {
             let mut passphrase = prompter
                 .prompt_secret("passphrase for the share file")
@@ -186,7 +202,12 @@ impl Share {
         } else {
             decryptor
                 .decrypt(keys.iter().map(AsRef::as_ref))
-                .map_err(decrypt_error)
+                .map_err(|error| match (error, file.tag_stanza()) {
+                    (DecryptError::NoMatchingKeys, Some(stanza)) => {
+                        ShareError::WrongKeyOrOldPlugin(stanza)
+                    }
+                    (other, _) => decrypt_error(other),
+                })
         };
         let mut plaintext = Zeroizing::new(Vec::with_capacity(MAX_PLAINTEXT_SIZE));
         reader?
@@ -200,8 +221,8 @@ impl Share {
             .decode(plaintext.key.as_bytes())
             .map_err(|_| ShareError::KitMismatch)?;
 
-        let scheme = scheme::of(kit.algorithm());
-        let share = Self::new(kit, plaintext.holder, Secret::new(secret));
+        let scheme = scheme::of(file.kit.algorithm());
+        let share = Self::new(file.kit, plaintext.holder, Secret::new(secret));
         if plaintext.kit == share.kit().hash() && scheme.matches_kit(&share) {
             Ok(share)
         } else {

@@ -66,7 +66,8 @@ pub fn decrypt(
                 ..
             } => false,
             BreakGlassError::Share {
-                source: ShareError::WrongKey | ShareError::Age(_),
+                source:
+                    ShareError::WrongKey | ShareError::WrongKeyOrOldPlugin(_) | ShareError::Age(_),
                 ..
             }
             | BreakGlassError::Identity(_)

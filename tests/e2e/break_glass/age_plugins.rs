@@ -11,6 +11,8 @@ use harness::break_glass::quorum::{
 use harness::system::terminal::{Input, Terminal};
 use harness::system::test_dirs::TestDirs;
 
+use crate::assertions::assert_contains;
+
 static DIRS: TestDirs = TestDirs::new("age_plugins");
 
 /// Output of a malicious plugin. It would clear the screen, reverse the text direction and hide
@@ -148,4 +150,55 @@ fn refuses_mixed_keys_before_any_question() {
     ]);
     let stderr = result.expect_refused(&["alice", "cannot be mixed"]).stderr;
     assert!(!stderr.contains("Call each holder"), "{stderr}");
+}
+
+#[test]
+fn says_that_a_key_must_be_complete_and_alone() {
+    let bob = Participant::new(&DIRS.dir("mailed"), "bob", KeyKind::X25519);
+    let key = age::pq::Identity::generate().to_public().to_string();
+    let (start, end) = key.split_at(76);
+
+    for mailed in [
+        format!("{start}\n{end}"),
+        format!("Public key: {key}"),
+        start.into(),
+    ] {
+        let result = bob.run(&[
+            "init",
+            "--fleet=acme",
+            "--threshold=2",
+            &format!("--holder={}", bob.holder_arg()),
+            &format!("--holder=alice={mailed}"),
+        ]);
+        result.expect_refused(&["alice", "must be complete and alone on its line"]);
+    }
+}
+
+#[test]
+fn init_and_a_failed_drill_name_the_plugin_that_a_tagged_key_needs() {
+    const TAGGED_KEY: &str = "age1tag1qdwspet6q8t54kpyl3t4xaa4vsa73x70t3mhyrmq9f2tzt6e842hu7e65rm";
+    const POST_QUANTUM_KEY: &str = include_str!("../../fakes/keys/tagpq.pub");
+
+    for (key, stanza) in [
+        (TAGGED_KEY, "p256tagv2"),
+        (POST_QUANTUM_KEY, "mlkem768p256tagv2"),
+    ] {
+        let dir = DIRS.dir(stanza);
+        let [mut alice, bob] =
+            ["alice", "bob"].map(|name| Participant::new(&dir, name, KeyKind::X25519));
+        // Like an older plugin, Alice's key file matches no stanza of her share.
+        alice.recipient = key.trim().into();
+        let quorum = Quorum::with_participants(&dir, vec![alice, bob]);
+
+        assert_contains(
+            &quorum.output,
+            &format!("alice needs an age plugin that supports {stanza}"),
+        );
+        assert!(!quorum.output.contains("bob needs"), "{}", quorum.output);
+
+        let mut drill = quorum.start_with_share("alice", &["drill"]);
+        drill.wait_for(&format!(
+            "update its age plugin to a version that supports {stanza}"
+        ));
+    }
 }

@@ -21,11 +21,12 @@ pub struct Recipients(Vec<String>);
 /// Invalid recipients. The messages never quote the input, which may be a secret.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecipientError {
-    /// Not a recipient type that age supports.
+    /// Not a recipient type that age supports, or a damaged key.
     #[error(
-        "unsupported key for encrypting a share file; use an age public key (age1…), the \
-         ssh-ed25519 or ssh-rsa line of a .pub file, an age plugin key such as age1yubikey1…, or \
-         the word `passphrase` (SSH agents and SSH security keys can only sign, not decrypt)"
+        "cannot read this public key. Each key must be complete and alone on its line: not \
+         wrapped, and without a label. Use an age public key (age1…, age1pq1…), the ssh-ed25519 \
+         or ssh-rsa line of a .pub file, an age plugin key such as age1yubikey1…, or the word \
+         `passphrase` (SSH agents and SSH security keys can only sign, not decrypt)"
     )]
     Unknown,
     #[error(

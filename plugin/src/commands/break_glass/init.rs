@@ -11,7 +11,9 @@ use gatepass_break_glass::event::Event;
 use gatepass_break_glass::kit::{Holder, Kit, KitAlgorithm, Server};
 use gatepass_break_glass::name::Name;
 use gatepass_break_glass::request::format_time;
-use gatepass_ceremony::encryption::{Prompter, check_key_mix, parse_recipients};
+use gatepass_ceremony::encryption::{
+    Prompter, check_key_mix, parse_recipients, required_plugin_stanza,
+};
 use gatepass_ceremony::keygen::{KitSpec, generate};
 use gatepass_client::config::trusted_issuers::{TrustedIssuer, TrustedIssuersFile};
 use gatepass_client::text::escape::{self, Escaped};
@@ -97,6 +99,14 @@ pub(super) fn init(args: &InitArgs, ctx: &BreakGlassContext<'_>) -> Result<(), B
     });
 
     terminal.say(&next_steps(&kit, is_for_gateway, &files));
+    for Holder { name, lock } in &kit.payload().holders {
+        if let Some(stanza) = required_plugin_stanza(lock) {
+            terminal.say(&format!(
+                "\nNOTE: {name} needs an age plugin that supports {stanza}. An older one cannot \
+                 decrypt the share file, so have {name} take part in a drill."
+            ));
+        }
+    }
     if let Some(server) = kit.server()
         && server.issuer.is_none()
         && !is_for_gateway
@@ -113,7 +123,8 @@ pub(super) fn init(args: &InitArgs, ctx: &BreakGlassContext<'_>) -> Result<(), B
         terminal.say(&format!(
             "\nThe previous kit still grants access wherever a gateway lists it or an API server \
              trusts its CA (ID {}). If the new kit replaces it, run a drill, remove the previous \
-             kit as docs/break-glass.md#replace-a-kit describes, and delete {}.",
+             kit as docs/break-glass.md#replace-a-kit describes, and delete {}. Keep a copy \
+             elsewhere, because `report` needs it to verify past ceremonies.",
             previous_kit.ca_id(),
             escape::path(&path)
         ));
