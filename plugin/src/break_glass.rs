@@ -8,7 +8,8 @@
 //! holders, and [`log_file`] records each ceremony. [`health`] reports problems before an
 //! emergency: [`route`] and [`probe`] check that a server accepts the kit's CA, and
 //! [`kubeconfig_entry`] writes a kubeconfig for the session. [`clocks`] chooses the time for a
-//! certificate, and [`evidence`] tells a gateway who signed and why.
+//! certificate, and [`evidence`] tells a gateway who signed and why. In an outage, [`suggestion`]
+//! points the user to a stored kit.
 
 pub mod clocks;
 pub mod emergency;
@@ -27,4 +28,5 @@ pub mod route;
 
 pub mod session;
 pub mod shares;
+pub mod suggestion;
 pub mod terminal;

@@ -72,6 +72,7 @@ use gatepass_client::os::runtime::block_on;
 use gatepass_client::os::terminal::{self, Terminal};
 use gatepass_client::text::document::expand_tilde;
 
+use crate::break_glass::suggestion;
 use crate::cli::{
     Command, ContextArgs, GetCredentialArgs, LoginArgs, LogoutArgs, SetupArgs, StatusArgs,
 };
@@ -254,12 +255,17 @@ fn run_login(args: &LoginArgs, system: &System<'_>) -> Result<(), Error> {
     let contexts = login::contexts(args, system)?;
     let settings = settings(&login::select(args, &contexts, system)?, system)?;
 
-    let route = contexts.route_to(settings.issuer()?.as_str());
+    let issuer = settings.issuer()?.as_str();
+    let route = contexts.route_to(issuer);
     let fallback = match args.context {
         Some(_) => Fallback::UnlessProxied,
         None => Fallback::Always,
     };
-    login::login(&args.options(), route, fallback, &settings, system)
+    login::login(&args.options(), route, fallback, &settings, system).map_err(|error| {
+        suggestion::add_to(error, || {
+            suggestion::for_issuer(issuer, &contexts, &system.paths, system.clock.now())
+        })
+    })
 }
 
 fn run_logout(args: &LogoutArgs, context: Option<&str>, system: &System<'_>) -> Result<(), Error> {

@@ -1,6 +1,7 @@
 //! Logging in with or without a browser, trusting an issuer, interruptions and clock skew.
 
 mod browser;
+mod ca_change;
 mod ca_renewal;
 mod clock_skew;
 mod contexts;

@@ -278,6 +278,12 @@ pub async fn get_unverified(url: &str) -> Result<Vec<u8>, HttpError> {
     read(execute(client.get(url)).await?).await
 }
 
+/// Like [`get_unverified`], but builds a client that can take a route.
+pub fn unverified_connector(url: &str, route: Option<&Route>) -> Result<Connector, HttpError> {
+    let tls = tls::unverified_client_config();
+    Ok(Connector::new(url, route, tls, USER_AGENT)?)
+}
+
 fn base_builder() -> ClientBuilder {
     // Ignore the error: it only means that an earlier call has already installed this crypto
     // provider.

@@ -1,5 +1,6 @@
 //! HTTP client for a cluster's issuer.
 
+pub mod ca_change;
 mod fallback;
 pub mod proxy;
 

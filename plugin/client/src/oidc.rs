@@ -44,6 +44,8 @@ pub struct OidcError {
     pub problem: String,
     /// The provider's OAuth error code; empty for other failures.
     code: Box<str>,
+    /// Whether the failed request was a refresh.
+    is_refresh: bool,
 }
 
 /// An OAuth error response (RFC 6749 sections 4.1.2.1 and 5.2), as the provider sent it.
@@ -102,6 +104,7 @@ impl OidcError {
             kind,
             problem: problem.to_string(),
             code: Box::default(),
+            is_refresh: false,
         }
     }
 
@@ -130,9 +133,12 @@ impl OidcError {
         match self.kind {
             // Also suggest a new login, because some providers respond with 500 to every refresh
             // for a disabled account.
-            ErrorKind::Outage => {
+            ErrorKind::Outage if self.is_refresh => {
                 "try again. If the problem persists, log in again (kubectl gatepass login), or \
                  tell your platform team"
+            }
+            ErrorKind::Outage => {
+                "try again in a minute; if that does not help, tell your platform team"
             }
             ErrorKind::Metadata | ErrorKind::Token => "send this message to your platform team",
             ErrorKind::Refused

@@ -1,11 +1,9 @@
 //! Serves an open emergency session from `get-credential`.
 
-use gatepass_break_glass::kit::Kit;
+use gatepass_break_glass::kit::{Kit, Server};
 use gatepass_client::config::settings::{IssuerUrl, Settings, SettingsError};
 use gatepass_client::error::{CommandError as _, Error, with_hint};
 use gatepass_client::exec_credential::{ClientIdentity, ExecCluster, ExecCredential, ServerKind};
-use gatepass_client::issuer::IssuerError;
-use gatepass_client::oidc::ErrorKind;
 use gatepass_client::os::clock::Clock;
 use gatepass_client::os::paths::Paths;
 use gatepass_client::os::runtime::block_on;
@@ -13,12 +11,12 @@ use gatepass_client::os::terminal::Ui;
 use gatepass_client::store::{Store, StoreError};
 use gatepass_client::text::escape::Escaped;
 
-use super::error::{BreakGlassError, OPEN_COMMAND};
+use super::error::BreakGlassError;
 use super::hints::OPT_IN;
 use super::kits::KitStore;
 use super::probe::{self, PROBE_TIMEOUT};
 use super::session::{EmergencySession, EmergencySessionStore, EmergencySessions};
-use super::{kubeconfig_entry, matching, route};
+use super::{kubeconfig_entry, matching, route, suggestion};
 use crate::kubernetes::endpoint::Endpoint;
 
 /// The parts of kubectl's credential request that emergency sessions need.
@@ -60,15 +58,6 @@ pub fn credential(request: &CredentialRequest<'_>) -> Emergency {
     credential.map_or(Emergency::None, Emergency::Open)
 }
 
-fn is_outage(error: &Error) -> bool {
-    match error {
-        Error::Issuer(IssuerError::Refused(refusal)) => refusal.problem.code.status() >= 500,
-        Error::Issuer(IssuerError::Unreachable(..) | IssuerError::Outage(..)) => true,
-        Error::Oidc(error) => error.kind == ErrorKind::Outage,
-        _ => false,
-    }
-}
-
 impl CredentialRequest<'_> {
     /// Adds break-glass to the error's hint if the error may indicate an outage and the cluster's
     /// kit is stored on this machine. A missing issuer becomes "no emergency session is open",
@@ -87,39 +76,13 @@ impl CredentialRequest<'_> {
                 None => error,
             };
         }
-        if !is_outage(&error) {
-            return error;
-        }
-        let Some(suggestion) = self.suggestion() else {
-            return error;
-        };
 
-        let hint = match error.hint() {
-            Some(hint) => format!("{hint}\n        {suggestion}"),
-            None => suggestion,
-        };
-        let message = error.to_string();
-        BreakGlassError::Outage { message, hint }.into()
-    }
-
-    /// How to open an emergency session. `None` if one is already open, or if there is no kit.
-    fn suggestion(&self) -> Option<String> {
-        let issuer = self.settings.issuer.as_ref()?;
-        if self.has_session_for(issuer.as_str()) {
-            return None;
-        }
-
-        let kits = self.stored_kits();
-        if kits.iter().any(|kit| self.is_cluster_of(kit)) {
-            return Some(format!("if you still cannot log in, run: {OPEN_COMMAND}"));
-        }
-
-        let fleet = kits.iter().find(|kit| kit.payload().fleet)?;
-        Some(format!(
-            "if you still cannot log in, and this cluster belongs to the fleet {}, switch to its \
-             context and run: {OPEN_COMMAND}",
-            Escaped(&fleet.payload().cluster)
-        ))
+        suggestion::add_to(error, || {
+            let issuer = self.settings.issuer.as_ref()?.as_str();
+            let is_cluster =
+                |server: &Server| matching::has_server(server, self.settings, self.cluster);
+            suggestion::for_cluster(issuer, is_cluster, self.paths, self.clock.now())
+        })
     }
 
     fn stored_kits(&self) -> Vec<Kit> {
@@ -207,14 +170,6 @@ impl CredentialRequest<'_> {
 
         let response = block_on(probe::probe(&endpoint, PROBE_TIMEOUT));
         matches!(response, Ok(Ok(response)) if response.is_gateway && response.issuer.as_deref() == issuer)
-    }
-
-    fn has_session_for(&self, issuer: &str) -> bool {
-        let sessions = EmergencySessionStore::new(self.paths).list(self.clock.now());
-        sessions
-            .open
-            .iter()
-            .any(|session| session.is_for_issuer(issuer))
     }
 
     fn clean_up(&self, sessions: &EmergencySessions) {

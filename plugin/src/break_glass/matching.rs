@@ -6,13 +6,14 @@ use gatepass_client::config::settings::Settings;
 use gatepass_client::exec_credential::ExecCluster;
 use gatepass_client::text::server::same_url;
 
-/// If the kit names no issuer, its server is compared, because a gateway has its issuer's URL.
 pub fn has_issuer(kit: &Server, settings: &Settings) -> bool {
-    let own = kit.issuer.as_ref().unwrap_or(&kit.url);
-    settings
-        .issuer
-        .as_ref()
-        .is_some_and(|issuer| same_url(issuer.as_str(), own))
+    let issuer = settings.issuer.as_ref();
+    issuer.is_some_and(|issuer| has_issuer_url(kit, issuer.as_str()))
+}
+
+/// If the kit names no issuer, its server is compared, because a gateway has its issuer's URL.
+pub fn has_issuer_url(kit: &Server, issuer: &str) -> bool {
+    same_url(issuer, kit.issuer.as_ref().unwrap_or(&kit.url))
 }
 
 /// Whether the context appears to connect to the kit's server, possibly through a tunnel.

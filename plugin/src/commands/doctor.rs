@@ -33,6 +33,7 @@ use unused::UnusedIssuers;
 
 use crate::break_glass::health::KitHealth;
 use crate::break_glass::session::EmergencySessionStore;
+use crate::break_glass::suggestion;
 use crate::cli::{DoctorArgs, OutputFormat};
 use crate::command_line::repeat_kubeconfig;
 use crate::error::ChecksFailed;
@@ -170,8 +171,18 @@ async fn run_checks(
     match &trusted {
         Ok(trusted) => {
             let unused = UnusedIssuers::find(trusted, &contexts);
-            let report =
-                issuers::check(trusted, &unused, &contexts, settings, store.as_ref(), clock).await;
+            let suggest =
+                |issuer: &TrustedIssuer| suggestion::for_issuer(&issuer.url, &contexts, paths, now);
+            let report = issuers::check(
+                trusted,
+                &unused,
+                &contexts,
+                settings,
+                store.as_ref(),
+                clock,
+                &suggest,
+            )
+            .await;
             results.extend(report.results);
             gateways = report.gateways;
         }

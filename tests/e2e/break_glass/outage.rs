@@ -2,7 +2,7 @@
 //! `offline`, this needs no network namespace.
 
 use harness::break_glass::participant::{KeyKind, Participant};
-use harness::break_glass::quorum::{Quorum, log_file};
+use harness::break_glass::quorum::{Quorum, install_kit, log_file};
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;
 
@@ -35,6 +35,43 @@ fn ceremony_needs_neither_provider_nor_issuer() {
         .machine
         .kubectl(&get_secrets)
         .expect_refused(&["cannot be reached"]);
+}
+
+#[test]
+fn login_and_doctor_name_the_clusters_kit_in_an_outage() {
+    const ADVICE: &str = "if you still cannot log in, run: kubectl gatepass break-glass open";
+    let world = World::new(&DIRS, "advice");
+    let [alice, carol] = ["alice", "carol"].map(|name| {
+        let machine = world.machine_without_desktop(name);
+        machine.whoami();
+        Participant::on_machine(machine, name, KeyKind::X25519)
+    });
+    let bob = Participant::new(&world.dir, "bob", KeyKind::X25519);
+    let quorum = Quorum::create_by_holder(alice, vec![bob], &[]);
+    let alice = &quorum.participant("alice").machine;
+    // Carol has only the kit of another cluster.
+    install_kit(&carol, &Quorum::new(&world.dir.join("other")).file);
+
+    let assert_advice = |check: &str| {
+        for (machine, has_kit) in [(alice, true), (&carol.machine, false)] {
+            let login = machine
+                .gatepass(&["login"])
+                .expect_refused(&["cannot be reached"]);
+            assert_eq!(login.stderr.contains(ADVICE), has_kit, "{login:?}");
+            assert!(!login.stderr.contains("gatepass login"), "{login:?}");
+
+            let report = machine.gatepass(&["doctor"]).stdout;
+            let mut lines = report.lines();
+            let failure = lines.find(|line| line.starts_with(&format!("FAILED   {check} ")));
+            assert_eq!(failure.expect(check).contains(ADVICE), has_kit, "{report}");
+        }
+    };
+
+    drop(world.idp);
+    assert_advice("idp");
+
+    world.issuer.stop();
+    assert_advice("issuer");
 }
 
 #[test]

@@ -5,6 +5,7 @@ use gatepass_api::gateway::BearerTokens;
 use gatepass_api::path;
 use gatepass_http::probe::{self, Problem};
 
+use super::ca_change;
 use crate::config::settings::{Settings, certificates_without, normalize_certificates};
 use crate::config::trusted_issuers::TrustedIssuer;
 use crate::http::{self, HttpError, Route, Trust};
@@ -27,7 +28,8 @@ pub struct Interception {
 impl Interception {
     /// Checks whether a proxy explains a failed certificate verification. `expected_ca` is the
     /// issuer's private CA, or `None` for the system's CAs. Returns `None` if the issuer publishes
-    /// a different CA, because the cause is then a CA change, not a proxy.
+    /// a different CA, or an additional one that signed the certificate, because the cause is then
+    /// a CA change, not a proxy.
     ///
     /// The published CA is fetched without TLS verification. It only selects an error message, and
     /// must never influence what is trusted.
@@ -44,7 +46,7 @@ impl Interception {
             (None, None) => true,
             _ => false,
         };
-        if !is_unchanged {
+        if !is_unchanged || ca_change::has_happened(url, None).await {
             return None;
         }
 

@@ -34,7 +34,10 @@ pub async fn refresh(
         let response = request
             .request_async(&|request| transport.send(request))
             .await;
-        response.map_err(|error| transport.classify_error(error))
+        response.map_err(|error| OidcError {
+            is_refresh: true,
+            ..transport.classify_error(error)
+        })
     };
 
     let response = match exchange(scopes).await {

@@ -1,9 +1,11 @@
 use data_encoding::BASE64;
 use gatepass_client::config::settings::{ConfigFile, Environment, TargetOptions};
+use gatepass_client::issuer::IssuerError;
 use gatepass_client::testing::fake_home::FakeUi;
 use gatepass_client::testing::fixtures::FixedClock;
 use time::Duration;
 
+use super::super::error::OPEN_COMMAND;
 use super::super::session::tests::{
     NOW, certificate_and_key, open_session, paths_and_stores, session_for, test_kit_hash,
 };

@@ -11,7 +11,7 @@ use gatepass_client::config::trusted_issuers::{self, PinnedIdp, TrustedIssuer};
 use gatepass_client::error::Error;
 use gatepass_client::http::Route;
 use gatepass_client::issuer::proxy::Interception;
-use gatepass_client::issuer::{Fallback, IssuerClient};
+use gatepass_client::issuer::{Fallback, IssuerClient, IssuerError, ca_change};
 use gatepass_client::oidc::{Provider, Registration};
 use gatepass_client::os::clock::{Clock, describe_offset};
 use gatepass_client::store::Store;
@@ -20,12 +20,20 @@ use time::Duration;
 
 use super::unused::UnusedIssuers;
 use super::{CHECK_TIMEOUT, CheckResult, CheckStatus, NETWORK_HINT, sessions_by_profile};
+use crate::break_glass::suggestion::is_outage;
 use crate::kubernetes::context::Contexts;
 use crate::parallel::for_each_cluster;
 
 /// Clock skew up to this limit is harmless, because time checks allow at least 30 s of leeway and
 /// certificates are backdated.
 const MAX_CLOCK_SKEW: Duration = Duration::seconds(30);
+
+/// An earlier command has the hash of the old CA.
+const NEW_CA_HINT: &str =
+    "ask your platform team for the current setup command, and run it: kubectl gatepass setup …";
+
+/// Returns how to use break-glass for an issuer's cluster, if this machine has a kit for it.
+pub(super) type SuggestBreakGlass<'a> = &'a dyn Fn(&TrustedIssuer) -> Option<String>;
 
 pub(super) struct IssuerChecks<'a> {
     pub(super) results: Vec<CheckResult>,
@@ -49,6 +57,7 @@ pub(super) async fn check<'a>(
     settings: &Settings,
     store: Option<&Store>,
     clock: &dyn Clock,
+    suggest: SuggestBreakGlass<'_>,
 ) -> IssuerChecks<'a> {
     if trusted.is_empty() {
         return IssuerChecks {
@@ -63,9 +72,13 @@ pub(super) async fn check<'a>(
 
     let issuers = for_each_cluster(trusted, async |trusted| {
         let route = contexts.route_to(&trusted.url);
-        let (mut result, response) = check_issuer(trusted, route, settings, store, clock).await;
+        let (mut result, response) =
+            check_issuer(trusted, route, settings, store, clock, suggest).await;
         if let (Some(route), None) = (route, &response) {
             result = report_failed_route(result, route, trusted, settings, clock).await;
+        }
+        if result.state == CheckStatus::Ok {
+            result = note_announced_ca(result, trusted, route, settings).await;
         }
         (unused.downgrade(result, [trusted]), response)
     })
@@ -91,7 +104,8 @@ pub(super) async fn check<'a>(
             .flatten()
             .flat_map(|response| &response.clients)
             .collect();
-        results.extend(check_identity_providers(trusted, &offered, unused, settings).await);
+        results
+            .extend(check_identity_providers(trusted, &offered, unused, settings, suggest).await);
     }
 
     let gateways = responses
@@ -100,6 +114,27 @@ pub(super) async fn check<'a>(
         .filter_map(|response| Some((response.issuer, response.gateway?)))
         .collect();
     IssuerChecks { results, gateways }
+}
+
+/// This is only a note, because the CA that is not pinned may also be the one that is retiring.
+async fn note_announced_ca(
+    result: CheckResult,
+    trusted: &TrustedIssuer,
+    route: Option<&Route>,
+    settings: &Settings,
+) -> CheckResult {
+    let trust = settings.trust(trusted.certificate_authority.as_deref());
+    let probe = ca_change::is_announced(&trusted.url, route, trust);
+    if tokio::time::timeout(CHECK_TIMEOUT, Box::pin(probe)).await != Ok(true) {
+        return result;
+    }
+
+    let message = format!(
+        "{}, but it also publishes a CA that this machine does not trust. If it switches to that \
+         CA, you lose access",
+        result.message
+    );
+    CheckResult::new("issuer", CheckStatus::Ok, message, Some(NEW_CA_HINT.into()))
 }
 
 /// Names the route in `failure`, which becomes a warning if renewals can bypass the route. Whether
@@ -123,7 +158,7 @@ async fn report_failed_route(
     let may_bypass = IssuerUrl::parse(&trusted.url)
         .is_ok_and(|issuer| Fallback::UnlessProxied.may_bypass(route, &issuer));
     if may_bypass {
-        let (direct, _) = check_issuer(trusted, None, settings, None, clock).await;
+        let (direct, _) = check_issuer(trusted, None, settings, None, clock, &|_| None).await;
         if direct.state != CheckStatus::Failed {
             let hint = "if kubectl fails, check that route; the issuer's own URL works";
             return CheckResult::warning("issuer", message, hint);
@@ -138,6 +173,7 @@ async fn check_identity_providers(
     offered: &[&IdentityProvider],
     unused: &UnusedIssuers,
     settings: &Settings,
+    suggest: SuggestBreakGlass<'_>,
 ) -> Vec<CheckResult> {
     let by_client: BTreeMap<_, _> = trusted
         .iter()
@@ -150,9 +186,10 @@ async fn check_identity_providers(
         let client = offered
             .iter()
             .find(|client| client.issuer == idp.issuer && client.client_id == idp.client_id);
-        let result = check_identity_provider(idp, client.copied(), settings).await;
-
         let uses_idp = |issuer: &&TrustedIssuer| issuer.identity_provider.shares_session_with(idp);
+        let suggest = || trusted.iter().filter(uses_idp).find_map(suggest);
+
+        let result = check_identity_provider(idp, client.copied(), settings, suggest).await;
         unused.downgrade(result, trusted.iter().filter(uses_idp))
     })
     .await
@@ -163,6 +200,7 @@ async fn check_identity_provider(
     idp: &PinnedIdp,
     client: Option<&IdentityProvider>,
     settings: &Settings,
+    suggest: impl FnOnce() -> Option<String>,
 ) -> CheckResult {
     const CHECK: &str = "idp";
     const HINT: &str =
@@ -177,7 +215,7 @@ async fn check_identity_provider(
             format!("{} is reachable", idp.issuer),
         ))
     };
-    let result = run_probe(CHECK, &idp.issuer, discover).await;
+    let result = run_probe(CHECK, &idp.issuer, discover, suggest).await;
     let (Some(provider), Some(client)) = (provider, client) else {
         return result;
     };
@@ -206,6 +244,7 @@ async fn check_issuer<'a>(
     settings: &Settings,
     store: Option<&Store>,
     clock: &dyn Clock,
+    suggest: SuggestBreakGlass<'_>,
 ) -> (CheckResult, Option<IssuerResponse<'a>>) {
     let url = trusted.url.as_str();
     let mut response = None;
@@ -217,21 +256,8 @@ async fn check_issuer<'a>(
         let discovered = client.discovery().await;
         if let Err(error) = &discovered
             && error.is_unknown_ca()
-            && route.is_some_and(|route| route.proxy.is_some())
         {
-            let message = format!("the kubeconfig's proxy-url may inspect TLS: {error}");
-            let hint = format!("if it does, {INSPECTION_HINT}; otherwise, {SETUP_HINT}");
-            return Ok(CheckResult::failed("issuer", message, hint));
-        }
-        if let Err(error) = &discovered
-            && error.is_unknown_ca()
-            && let Some(interception) = Interception::detect(url, ca).await
-        {
-            return Ok(CheckResult::failed(
-                "issuer",
-                interception.to_string(),
-                interception.hint(),
-            ));
+            return Ok(explain_unknown_ca(error, trusted, route).await);
         }
 
         let (discovery, offset) = discovered?;
@@ -265,28 +291,59 @@ async fn check_issuer<'a>(
         })
     };
 
-    let line = run_probe("issuer", url, probe).await;
+    let line = run_probe("issuer", url, probe, || suggest(trusted)).await;
     (line, response)
 }
 
-/// Runs `probe` with a timeout, and converts an error into a failed result.
+/// Tells a change of the issuer's CA from a proxy that has replaced its certificate.
+async fn explain_unknown_ca(
+    error: &IssuerError,
+    trusted: &TrustedIssuer,
+    route: Option<&Route>,
+) -> CheckResult {
+    let url = &trusted.url;
+    let ca_changed = || {
+        let message = format!("{error}. The issuer's CA may have been replaced");
+        CheckResult::failed("issuer", message, NEW_CA_HINT)
+    };
+    if ca_change::has_happened(url, route).await {
+        return ca_changed();
+    }
+
+    if route.is_some_and(|route| route.proxy.is_some()) {
+        let message = format!("the kubeconfig's proxy-url may inspect TLS: {error}");
+        let hint = format!("if it does, {INSPECTION_HINT}; otherwise, {SETUP_HINT}");
+        return CheckResult::failed("issuer", message, hint);
+    }
+
+    match Interception::detect(url, trusted.certificate_authority.as_deref()).await {
+        Some(proxy) => CheckResult::failed("issuer", proxy.to_string(), proxy.hint()),
+        None => ca_changed(),
+    }
+}
+
+/// Runs `probe` with a timeout, and converts an error into a failed result. In an outage, the hint
+/// also has the break-glass command that `suggest` returns.
 async fn run_probe(
     check: &'static str,
     server: &str,
     probe: impl Future<Output = Result<CheckResult, Error>>,
+    suggest: impl FnOnce() -> Option<String>,
 ) -> CheckResult {
-    match tokio::time::timeout(CHECK_TIMEOUT, Box::pin(probe)).await {
-        Ok(Ok(line)) => line,
-        Ok(Err(error)) => CheckResult::error(check, &error),
-        Err(_) => CheckResult::failed(
-            check,
-            format!(
-                "{server} did not respond within {} s",
-                CHECK_TIMEOUT.as_secs()
-            ),
-            NETWORK_HINT,
-        ),
-    }
+    let (message, hint) = match tokio::time::timeout(CHECK_TIMEOUT, Box::pin(probe)).await {
+        Ok(Ok(line)) => return line,
+        Ok(Err(error)) if is_outage(&error) => (error.to_string(), error.hint()),
+        Ok(Err(error)) => return CheckResult::error(check, &error),
+        Err(_) => {
+            let seconds = CHECK_TIMEOUT.as_secs();
+            let message = format!("{server} did not respond within {seconds} s");
+            (message, Some(NETWORK_HINT.into()))
+        }
+    };
+
+    let hints = hint.into_iter().chain(suggest());
+    let hint = hints.reduce(|first, second| format!("{first}; {second}"));
+    CheckResult::new(check, CheckStatus::Failed, message, hint)
 }
 
 /// Compares the local clock with the closest issuer clock, because an issuer's clock may also be

@@ -124,6 +124,7 @@ fn reports_changed_issuer_or_provider_outage() {
         &settings,
         None,
         &SystemClock,
+        &|_| Some("use the kit".into()),
     ))
     .unwrap()
     .results;
@@ -143,5 +144,8 @@ fn reports_changed_issuer_or_provider_outage() {
     );
     assert_eq!((clock.check, clock.state), ("clock", CheckStatus::Ok));
     assert_eq!((idp.check, idp.state), ("idp", CheckStatus::Failed));
-    assert!(idp.hint.is_some(), "{idp:?}");
+
+    // Only an outage suggests break-glass.
+    let suggests_kit = |line: &CheckResult| line.hint.as_ref().unwrap().ends_with("; use the kit");
+    assert!(suggests_kit(idp) && !suggests_kit(issuer), "{lines:?}");
 }
