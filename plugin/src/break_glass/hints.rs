@@ -16,6 +16,12 @@ pub const BIND_GROUP: &str = "bind the group gatepass:break-glass to a role. The
 pub const REPLACE_KIT: &str =
     "create a new kit with `init --rotate`: docs/break-glass.md#replace-a-kit";
 
+/// A gateway enforces a revocation only on the requests that pass through it.
+pub const API_SERVER_IGNORES_REVOCATION: &str = "An API server that trusts a break-glass kit \
+    accepts even a revoked emergency certificate until it expires, unless it calls the issuer's \
+    webhook, as in direct mode. To end that access sooner, remove the kit's CA \
+    (docs/api-server-cas.md#remove-a-ca).";
+
 pub const CHECK_NETWORK: &str =
     "make sure that the server is running and that this machine can reach it";
 
@@ -23,6 +29,6 @@ pub const CHECK_NETWORK: &str =
 pub fn trust_kit_ca(kit_arg: &str) -> String {
     format!(
         "make each API server trust the CA that `kubectl gatepass break-glass verify {kit_arg} \
-         --ca` prints, as docs/direct-mode.md#trust-a-ca describes"
+         --ca` prints, as docs/api-server-cas.md#trust-a-ca describes"
     )
 }

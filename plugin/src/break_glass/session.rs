@@ -19,8 +19,10 @@ use rcgen::KeyPair;
 use serde::{Deserialize, Serialize};
 pub use store::{EmergencySessionStore, EmergencySessions};
 use time::{Duration, OffsetDateTime};
+use x509_parser::oid_registry::OID_SIG_ED25519;
 use x509_parser::pem::parse_x509_pem;
 
+use super::hints::API_SERVER_IGNORES_REVOCATION;
 use crate::output::time_of_day;
 
 /// An emergency session. It contains no secrets.
@@ -202,6 +204,27 @@ impl EmergencySession {
             self.credential_id,
             contexts_flags(&self.contexts)
         )
+    }
+
+    /// What to do if the key was copied. The last line is the command.
+    pub fn revocation_advice(&self) -> String {
+        let advice = format!(
+            "If the key may have been copied, revoke the certificate:\n  {}",
+            self.revoke_command()
+        );
+        if self.may_work_at_api_server() {
+            return format!("{API_SERVER_IGNORES_REVOCATION}\n{advice}");
+        }
+        advice
+    }
+
+    /// An API server can trust only an Ed25519 kit for one cluster.
+    fn may_work_at_api_server(&self) -> bool {
+        let is_ed25519 = parse_x509_pem(self.certificate.as_bytes()).is_ok_and(|(_, pem)| {
+            pem.parse_x509()
+                .is_ok_and(|leaf| leaf.signature_algorithm.algorithm == OID_SIG_ED25519)
+        });
+        is_ed25519 && !self.is_for_fleet()
     }
 
     /// Whether the session is for this issuer's cluster. If the kit names no issuer, its server is

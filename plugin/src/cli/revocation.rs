@@ -74,7 +74,7 @@ Choosing a target:
   --user NAME         a compromised account; add --block to also block new logins
   --session ID        one login on one machine; the ID is in the issuer's audit log
   --certificate FILE  a leaked certificate; also revokes its session
-  --credential-id ID  a certificate from an audit event; its session can still get a new one
+  --credential-id ID  an emergency session, or one certificate; a login can still get a new one
   --group NAME        all members of a group
   --uid UID           an account whose username may change
   --subject SUB --subject-issuer URL

@@ -132,7 +132,7 @@ impl CommandError for RevocationError {
                     .into()
             }
             Self::Irrevocable => "only removing its CA from the API servers ends its access: see \
-                docs/direct-mode.md#remove-a-ca. If that is the cluster's own CA, rotate it \
+                docs/api-server-cas.md#remove-a-ca. If that is the cluster's own CA, rotate it \
                 instead, because the control plane depends on it"
                 .into(),
             Self::Kubectl(Failure::Forbidden) => {
@@ -261,7 +261,10 @@ fn confirm(
         lines.push(undo);
         summary::describe(result, command, targets, &revocations[0], &lines)
     } else {
-        lines.insert(0, report::new_logins_note(targets, command.block).into());
+        lines.insert(
+            0,
+            report::remaining_access(targets, command.block).join("\n"),
+        );
         format!("{result} {undo}\n{}", lines.join("\n"))
     };
     writeln!(out, "{text}").map_err(Error::Output)

@@ -20,10 +20,7 @@ pub enum EmergencySessionError {
     #[error("the emergency session's private key is missing")]
     KeyMissing,
     #[error("the emergency session was closed, but its key could not be deleted: {source}")]
-    KeyNotDeleted {
-        revoke_command: String,
-        source: StoreError,
-    },
+    KeyNotDeleted { advice: String, source: StoreError },
     #[error(transparent)]
     Directory(#[from] PathsError),
     #[error("cannot use {path}: {source}", path = escape::path(path))]
@@ -37,9 +34,9 @@ impl CommandError for EmergencySessionError {
             Self::KeyMissing => {
                 "open a new emergency session: kubectl gatepass break-glass open".into()
             }
-            Self::KeyNotDeleted { revoke_command, .. } => format!(
-                "no action is needed, because the key is useless once the certificate expires; if \
-                 the key may have been copied, revoke the certificate: {revoke_command}"
+            Self::KeyNotDeleted { advice, .. } => format!(
+                "usually no action is needed, because the key is useless once the certificate \
+                 expires. {advice}"
             ),
             Self::Directory(_) | Self::File { .. } => {
                 "make sure that the file system is mounted, has free space and is writable".into()

@@ -193,7 +193,7 @@ impl EmergencySessionStore {
         key_deletion
             .map(drop)
             .map_err(|source| EmergencySessionError::KeyNotDeleted {
-                revoke_command: session.revoke_command(),
+                advice: session.revocation_advice(),
                 source,
             })
     }

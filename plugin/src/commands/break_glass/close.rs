@@ -65,10 +65,9 @@ fn describe_outcome(
     match outcome {
         Ok(()) => format!(
             "The emergency session for {cluster} is closed, and its key is deleted. The \
-             certificate remains valid until {} UTC. If the key may have been copied, revoke the \
-             certificate:\n  {}",
+             certificate remains valid until {} UTC. {}",
             format_time(session.not_after),
-            session.revoke_command()
+            session.revocation_advice()
         ),
         Err(error) => format!(
             "Failed to completely remove the emergency session for {cluster}: {}",

@@ -194,9 +194,9 @@ fn close_replaced(previous_sessions: Vec<EmergencySession>, ctx: &BreakGlassCont
         }
         ctx.terminal.say(&format!(
             "This replaces the previous emergency session, whose certificate remains valid until \
-             {} UTC. If its key may have been copied, revoke that certificate:\n  {}",
+             {} UTC. {}",
             format_time(session.not_after),
-            session.revoke_command()
+            session.revocation_advice()
         ));
     }
 }

@@ -364,7 +364,7 @@ fn failure_hint(failure: Failure, uses_gateway: bool) -> &'static str {
         {
             "run `kubectl gatepass setup` again to repair the kubeconfig entry; if that does not \
              help, ask your platform team whether the API server trusts the issuer's CA \
-             (docs/direct-mode.md#trust-a-ca)"
+             (docs/api-server-cas.md#trust-a-ca)"
         }
         _ => failure.hint().unwrap_or(
             "fix any failed check above, or run `kubectl gatepass setup` again to repair the \

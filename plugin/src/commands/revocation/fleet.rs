@@ -137,11 +137,11 @@ pub fn revoke(
     }
 
     if result.is_ok() && !command.dry_run && output == OutputFormat::Text {
-        let login_note = report::new_logins_note(&targets, command.block);
+        let notes = report::remaining_access(&targets, command.block).join("\n");
         let verdict = "The revocation is in effect in every cluster above.";
         system.ui.say(&match Screen::stderr() {
             Some(_) => summary::describe(verdict, command, &targets, &revocations[0], &[]),
-            None => format!("{verdict} {login_note}"),
+            None => format!("{verdict} {notes}"),
         });
     }
     result

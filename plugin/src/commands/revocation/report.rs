@@ -4,6 +4,7 @@
 use gatepass_api::revocation::Target;
 use gatepass_api::revocation::spread::ReportedAccount;
 
+use crate::break_glass::hints::API_SERVER_IGNORES_REVOCATION;
 use crate::cli::{RevocationTargetArgs, RevokeArgs};
 use crate::command_line::CommandLine;
 
@@ -107,9 +108,26 @@ fn target_args(target: &Target) -> RevocationTargetArgs {
     args
 }
 
-/// Tells the operator whether the target can still log in or get a certificate, and how to prevent
-/// that.
-pub fn new_logins_note(targets: &[Target], block: bool) -> &'static str {
+/// Tells the operator which access the targets may still have, and how to end it. Each note is one
+/// line.
+pub fn remaining_access(targets: &[Target], block: bool) -> Vec<&'static str> {
+    let mut notes = vec![new_logins_note(targets, block)];
+    if may_include_emergency_session(targets) {
+        notes.push(API_SERVER_IGNORES_REVOCATION);
+    }
+    notes
+}
+
+/// A credential ID does not show what kind of certificate it names. With `--certificate`, the ID of
+/// a certificate from a login is followed by its session.
+fn may_include_emergency_session(targets: &[Target]) -> bool {
+    targets.iter().enumerate().any(|(index, target)| {
+        let has_session = matches!(targets.get(index + 1), Some(Target::Session(_)));
+        matches!(target, Target::CredentialId(_)) && !has_session
+    })
+}
+
+fn new_logins_note(targets: &[Target], block: bool) -> &'static str {
     if block {
         return "New logins are blocked.";
     }
@@ -119,12 +137,38 @@ pub fn new_logins_note(targets: &[Target], block: bool) -> &'static str {
             "New logins still work. To block them: kubectl gatepass revoke --user NAME --block"
         }
         Some(Target::CredentialId(_)) => {
-            "The certificate's session can still get a new certificate. To prevent that: kubectl \
-             gatepass revoke --session ID"
+            "An emergency session cannot get a new certificate, but a login can. If this \
+             certificate is from a login, also run: kubectl gatepass revoke --session ID"
         }
         Some(Target::User(_) | Target::Subject(_) | Target::Uid(_) | Target::Group(_)) | None => {
             "New logins (kubectl gatepass login) are allowed again after one minute. To block \
              them, repeat the command with --block"
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_api_servers_for_each_certificate_that_may_be_an_emergency_sessions() {
+        let certificate = || Target::CredentialId("X509SHA256=0".into());
+        let session = || Target::Session("session".into());
+
+        for (targets, names_api_servers) in [
+            (vec![certificate()], true),
+            (vec![certificate(), certificate(), session()], true),
+            (vec![certificate(), session(), certificate()], true),
+            (vec![certificate(), session()], false),
+            (vec![Target::User("alice".into())], false),
+        ] {
+            let notes = remaining_access(&targets, false);
+            assert_eq!(
+                notes.contains(&API_SERVER_IGNORES_REVOCATION),
+                names_api_servers,
+                "{targets:?}"
+            );
         }
     }
 }

@@ -15,10 +15,9 @@ pub(super) fn describe(
     revocation: &Revocation,
     notes: &[String],
 ) -> String {
-    let mut lines = vec![
-        result.to_owned(),
-        report::new_logins_note(targets, command.block).into(),
-    ];
+    let mut lines = vec![result.to_owned()];
+    let remaining_access = report::remaining_access(targets, command.block);
+    lines.extend(remaining_access.into_iter().map(str::to_owned));
 
     if command.block
         && let Some(expiry) = revocation.spec.expires_at.as_deref().and_then(from_rfc3339)
