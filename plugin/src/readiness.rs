@@ -52,7 +52,7 @@ fn cluster_problem(targets: &KitTargets<'_>) -> Option<(Severity, Obstacle)> {
     let target = targets.all.iter().find(|target| target.is_required)?;
     let mut problem = target.problem()?.clone();
     problem.remedy += &format!(
-        ". If the kit is no longer in use, delete {}",
+        ". If the kit is no longer in use, store any kit that replaces it, and delete {}",
         targets.kit_arg
     );
 

@@ -187,7 +187,9 @@ fn replace_marker_key(installation: &Installation) {
 fn replace_serving_ca(installation: &mut Installation) {
     let [publish, new_kit, switch, remove] = steps(BY_HAND_PAGE, "## Serving certificate");
     replace_keys_without_outage(installation, &publish);
+    assert!(doctor_advises_setup(installation));
     installation.set_up_users();
+    assert!(!doctor_advises_setup(installation));
     installation.assert_guarantees("trusting both serving CAs");
 
     let old_kit = installation.run("ls $XDG_CONFIG_HOME/gatepass/break-glass/*.kit");
@@ -195,12 +197,23 @@ fn replace_serving_ca(installation: &mut Installation) {
         .replace("https://gatepass.example.com", &installation.url)
         .replace("gatepass.example.com", &node_address());
     installation.add_kit(&new_kit);
+    let report = installation
+        .operator
+        .gatepass(&["doctor"])
+        .expect_ok()
+        .stdout;
+    assert_eq!(
+        report.matches("(ECDSA P-384, CA ID ").count(),
+        2,
+        "{report}"
+    );
     installation.edit_values(|values| values["breakGlass"] = json!([values["breakGlass"][1]]));
     installation.upgrade();
     installation.run(&format!("rm {old_kit}"));
     installation.assert_guarantees("replacing the kit");
 
     let output = replace_keys_without_outage(installation, &switch);
+    assert!(!doctor_advises_setup(installation));
     let new_hash = output.lines().last().expect("the step prints a hash");
     let job = Machine::without_desktop(&DIRS.dir("job"), "erin", &installation.idp, None);
     job.gatepass(&["setup", &installation.url, "--ca-hash", new_hash, "--yes"])
@@ -211,6 +224,12 @@ fn replace_serving_ca(installation: &mut Installation) {
     installation.assert_guarantees("trusting only the new serving CA");
     assert_only_new_key_remains(installation, "serving-ca.crt");
     assert_clients_trust_only(installation, &installation.read("new/serving-ca.crt"));
+}
+
+/// Also asserts that no check fails.
+fn doctor_advises_setup(installation: &Installation) -> bool {
+    let report = installation.entitled_user.gatepass(&["doctor"]).expect_ok();
+    report.stdout.contains("gatepass setup")
 }
 
 /// The credential from before the step must still work after it.

@@ -104,9 +104,10 @@ impl KitStore {
         };
 
         format!(
-            "{} ({}), created {} UTC, CA ID {}",
+            "{} ({}), {}, created {} UTC, CA ID {}",
             Escaped(&kit.payload().cluster),
             Escaped(route),
+            kit.algorithm(),
             format_time(kit.payload().created),
             kit.ca_id()
         )

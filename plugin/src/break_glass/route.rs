@@ -109,6 +109,9 @@ const GATEWAY_KIT_HINT: &str = "If you need only the gateway, create a kit for i
     `kubectl gatepass break-glass init` in the context that `setup` wrote, without --server and \
     --issuer";
 
+const NEXT_CA_HINT: &str =
+    "If the kit pins the server's next CA, it needs no change, and works here after the switch";
+
 fn failure_verdict(
     error: &ProbeError,
     endpoint: &Endpoint,
@@ -120,9 +123,9 @@ fn failure_verdict(
             .server()
             .is_some_and(|server| pinned_ca(&server.ca) == endpoint.ca.as_deref());
         let (source, remedy) = if is_kit_ca && !is_gateway {
-            ("kit", REPLACE_KIT)
+            ("kit", format!("{REPLACE_KIT}. {NEXT_CA_HINT}"))
         } else {
-            ("context", SETUP_HINT)
+            ("context", SETUP_HINT.into())
         };
         return Acceptance::refuses(
             format!(

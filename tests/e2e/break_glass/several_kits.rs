@@ -1,8 +1,16 @@
 //! A team that has added or replaced a kit can tell its kits apart.
 
+use std::fs;
+
 use harness::break_glass::participant::{KeyKind, Participant};
-use harness::break_glass::quorum::{OPEN_ARGS, Quorum, install_kit, path_arg};
+use harness::break_glass::quorum::{OPEN_ARGS, Quorum, YES, install_kit, path_arg};
+use harness::net::pki::TestCa;
+use harness::system::process::write_atomically;
+use harness::system::terminal::Terminal;
 use harness::system::test_dirs::TestDirs;
+
+use crate::assertions::assert_contains;
+use crate::deploy::manual::{BY_HAND_PAGE, block_with};
 
 static DIRS: TestDirs = TestDirs::new("several_kits");
 
@@ -18,6 +26,35 @@ fn open_names_the_other_kit_if_no_route_is_ready() {
 
     let new_kit = format!("prod-{}.kit", new.kit().ca_id());
     open.expect_refused(&["Another kit on this machine", &new_kit, "the input ended"]);
+}
+
+#[test]
+fn manuals_kit_for_a_new_serving_ca_shows_as_p384_beside_the_old_one() {
+    let old = Quorum::new(&DIRS.dir("kinds"));
+    let alice = old.participant("alice");
+    for name in ["alice", "bob", "carol"] {
+        write_atomically(
+            &alice.file(&format!("{name}.pub")),
+            &old.participant(name).recipient,
+        );
+    }
+    fs::create_dir(alice.file("new")).expect("the home directory is writable");
+    write_atomically(&alice.file("new/serving-ca.crt"), &TestCa::new("new").pem());
+
+    let init =
+        block_with(BY_HAND_PAGE, "break-glass init").replace("gatepass.example.com", "localhost:2");
+    let terminal = Terminal::start(alice.machine.command("bash").args(["-ec", &init]));
+    terminal.answer_prompts(&[YES]).expect_ok();
+
+    let choice = alice
+        .run(&OPEN_ARGS)
+        .expect_refused(&["Several kits"])
+        .stderr;
+    let status = alice.run(&["status"]).stdout;
+    for algorithm in ["Ed25519", "ECDSA P-384"] {
+        assert_contains(&choice, &format!("), {algorithm}, created"));
+        assert_contains(&status, &format!("algorithm   {algorithm}"));
+    }
 }
 
 #[test]

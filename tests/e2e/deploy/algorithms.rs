@@ -7,14 +7,14 @@ use harness::kubernetes::helm::Release;
 use harness::net::addresses::node_address;
 use harness::net::pki::openssl;
 use harness::system::panics::CheckedOutput as _;
-use harness::system::paths::{binary, released};
+use harness::system::paths::{binary, released, utilities_path};
 use harness::system::process::{combined_output, until};
 use harness::system::releases;
 use harness::system::test_dirs::TestDirs;
 use serde_json::json;
 
 use super::helm::{prepare, set_up_user};
-use super::manual::{BY_HAND_PAGE, block_with};
+use super::manual::{BY_HAND_PAGE, block_with, install_fake_docker};
 use super::release::extract_chart;
 use super::rotation::{CHECK, Clients, entry, rotation, skip_overlap};
 use crate::assertions::assert_contains;
@@ -178,4 +178,38 @@ fn prepared_keys_keep_the_algorithm_unless_the_operator_chooses_one() {
             assert_contains(&combined_output(&output), curve);
         }
     }
+}
+
+#[test]
+#[ignore = "tools: needs jq"]
+fn keys_are_prepared_with_the_image_if_the_issuer_is_not_installed() {
+    const CLUSTER: &str = r#"
+      "$ISSUER" init --dir current >/dev/null
+      kubectl() {
+        [[ $* != *"get deployment gatepass"* ]] || { echo example.com/issuer:1; return; }
+        jq -n --rawfile ca current/ca.crt '{data: {"ca.crt": ($ca | @base64)}}'
+      }
+    "#;
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    install_fake_docker(dir.path(), "example.com/issuer:1");
+    let prepare = block_with(BY_HAND_PAGE, "install_keys()");
+    let switch = block_with(BY_HAND_PAGE, "gatepass-issuer check");
+    let (_, print_hash) = switch.split_once("&&\n").expect("the step has two lines");
+
+    let output = Command::new("bash")
+        .args([
+            "-euo",
+            "pipefail",
+            "-c",
+            &format!("{CLUSTER}{prepare}\n{print_hash}"),
+        ])
+        .env("ISSUER", binary("gatepass-issuer"))
+        .env(
+            "PATH",
+            format!("{}:{}", dir.path().display(), utilities_path()),
+        )
+        .current_dir(&dir)
+        .checked_output();
+
+    assert!(output.stdout.starts_with(b"sha256:"), "{output:?}");
 }

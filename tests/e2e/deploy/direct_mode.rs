@@ -26,6 +26,7 @@ use super::manual::block_with;
 use crate::assertions::assert_contains;
 
 const PAGE: &str = "docs/direct-mode.md";
+const CA_PAGE: &str = "docs/api-server-cas.md";
 const SERVICE_PAGE: &str = "docs/outside-the-cluster.md";
 /// The arguments with which Alice and Bob sign on Alice's laptop.
 const SHARES: &str =
@@ -408,7 +409,7 @@ fn documented_steps_work_from_install_to_removal() {
     assert_break_glass_gives_access(&walkthrough.alice);
 
     walkthrough.control_plane.remove_gatepass();
-    let published = walkthrough.run_section("docs/api-server-cas.md", "Remove a CA");
+    let published = walkthrough.run_section(CA_PAGE, "Remove a CA");
     assert_eq!(published.matches("subject=").count(), 1, "{published}");
 
     walkthrough.run_section("docs/uninstalling.md", "Remove Gatepass");
@@ -417,4 +418,23 @@ fn documented_steps_work_from_install_to_removal() {
         .alice
         .run_block("kubectl config get-contexts -o name", None);
     assert_eq!(contexts.expect_ok().output, "");
+}
+
+#[test]
+fn rebuilding_the_bundle_fails_without_its_directory() {
+    for page in [PAGE, CA_PAGE] {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        fs::create_dir(dir.path().join("pki")).expect("the directory is writable");
+        for file in ["pki/ca.crt", "gatepass-kit.crt"] {
+            fs::write(dir.path().join(file), "").expect("the directory is writable");
+        }
+
+        let rebuild = block_with(page, "client-ca.new").replace("/etc/kubernetes", ".");
+        // Without `-e`, as in an operator's shell.
+        let mut shell = Command::new("sh");
+        let output = shell.args(["-c", &rebuild]).current_dir(&dir).output();
+
+        assert!(!output.expect("sh runs").status.success(), "{page}");
+        assert!(!dir.path().join("client-ca.crt").exists(), "{page}");
+    }
 }

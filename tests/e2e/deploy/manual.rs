@@ -9,8 +9,8 @@ use harness::kubernetes::cluster::Cluster;
 use harness::net::http::free_port;
 use harness::system::markdown::code_blocks;
 use harness::system::panics::CheckedOutput as _;
-use harness::system::paths::{control_plane, helm_versions, registry, root};
-use harness::system::process::combined_output;
+use harness::system::paths::{binary, control_plane, helm_versions, registry, root};
+use harness::system::process::{combined_output, install_script};
 use harness::system::test_dirs::TestDirs;
 
 use super::release::start_registry;
@@ -49,6 +49,20 @@ pub(super) fn write_quick_start_values(dir: &Path) -> PathBuf {
 pub(crate) fn block_with(page: &str, text: &str) -> String {
     let mut blocks = code_blocks(page, "sh").into_iter();
     blocks.find(|block| block.contains(text)).expect(text)
+}
+
+/// Stands in for Docker. When asked to run `image` in the working directory, it runs the issuer.
+pub(crate) fn install_fake_docker(bin_dir: &Path, image: &str) {
+    let script = format!(
+        r#"#!/bin/sh
+case "$*" in "run "*"--volume $PWD:/work --workdir /work {image} "*) ;; *) exit 125 ;; esac
+while [ "$1" != {image} ]; do shift; done
+shift
+exec '{issuer}' "$@"
+"#,
+        issuer = binary("gatepass-issuer").display()
+    );
+    install_script(&bin_dir.join("docker"), &script);
 }
 
 /// Runs commands as the cluster's administrator, and returns their standard output.

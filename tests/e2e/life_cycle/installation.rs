@@ -11,12 +11,12 @@ use harness::issuer::setup_command;
 use harness::kubernetes::node::{ISSUER_IMAGE, Node};
 use harness::net::addresses::node_address;
 use harness::system::markdown::code_blocks;
-use harness::system::paths::{binary, helm4, root};
+use harness::system::paths::{helm4, root};
 use harness::system::process::{until, write_atomically};
 use harness::system::terminal::Terminal;
 use serde_json::{Value, json};
 
-use crate::deploy::manual::{BY_HAND_PAGE, VALUES_FILE, block_with};
+use crate::deploy::manual::{BY_HAND_PAGE, VALUES_FILE, block_with, install_fake_docker};
 
 const PORT: u16 = 30_443;
 
@@ -44,11 +44,11 @@ impl Installation {
         let operator = machine("bob");
         for (target, link) in [
             (helm4(), "bin/helm"),
-            (binary("gatepass-issuer"), "bin/gatepass-issuer"),
             (root().join("deploy"), "home/deploy"),
         ] {
             symlink(target, operator.dir.join(link)).expect("the test directory is new");
         }
+        install_fake_docker(&operator.dir.join("bin"), ISSUER_IMAGE);
         let installation = Self {
             operator,
             entitled_user: Machine::new(&dir.join("erin"), "erin", &idp),

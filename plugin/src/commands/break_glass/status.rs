@@ -120,6 +120,7 @@ fn render_text(
             for url in fleet_gateways(health).into_iter().flatten() {
                 lines.push(format!("  accepted by {}", Escaped(url)));
             }
+            lines.push(format!("  algorithm   {}", kit.algorithm()));
             lines.push(format!("  CA ID       {}", kit.ca_id()));
             lines.push(format!("  kit hash    {:.8}", kit.hash().to_string()));
             lines.push(format!("  words       {}", kit.words()));

@@ -1,5 +1,6 @@
 //! Checks that the stored break-glass kits are usable, and reports open emergency sessions.
 
+use gatepass_break_glass::kit::Kit;
 use gatepass_client::os::paths::Paths;
 use gatepass_client::text::escape::Escaped;
 use time::OffsetDateTime;
@@ -42,8 +43,7 @@ pub(super) fn check(
                     results.push(CheckResult::warning(CHECK, problem.reason, problem.remedy))
                 }
                 None if findings.is_empty() => {
-                    let mut message =
-                        format!("the kit for {} is ready", Escaped(&kit.payload().cluster));
+                    let mut message = format!("{} is ready", name_kit(kit, kit_statuses));
                     if kit.payload().fleet {
                         message +=
                             " at the gateways that `kubectl gatepass break-glass status` lists";
@@ -64,4 +64,23 @@ pub(super) fn check(
     }
 
     results
+}
+
+/// While a kit is being replaced, its cluster has two.
+fn name_kit(kit: &Kit, all: &[KitHealth]) -> String {
+    let cluster = &kit.payload().cluster;
+    let kits = all.iter().filter_map(|health| health.kit.as_ref().ok());
+    let count = kits
+        .filter(|other| other.payload().cluster == *cluster)
+        .count();
+
+    let cluster = Escaped(cluster);
+    if count == 1 {
+        return format!("the kit for {cluster}");
+    }
+    format!(
+        "the kit for {cluster} ({}, CA ID {})",
+        kit.algorithm(),
+        kit.ca_id()
+    )
 }

@@ -4,11 +4,16 @@ use harness::break_glass::participant::{KeyKind, Participant};
 use harness::break_glass::piped_process::PipedProcess;
 use harness::break_glass::quorum::{OPEN_ARGS, Quorum, emergency_sessions, path_arg};
 use harness::net::http::free_port;
+use harness::net::pki::TestCa;
+use harness::system::process::write_atomically;
 use harness::world::World;
 use serde_json::{Value, json};
 
 use super::DIRS;
+use crate::assertions::assert_contains;
 use crate::break_glass::fleet::assert_row;
+
+const REMOVE_CA: &str = "docs/api-server-cas.md#remove-a-ca";
 
 /// Alice logs in and creates a kit with these arguments. She and Bob hold its shares.
 fn make_kit(world: &World, args: &[&str]) -> Quorum {
@@ -122,6 +127,50 @@ fn session_can_revoke_its_own_certificate() {
             .expect_refused(&["access was revoked"]);
         alice.run(&["close"]).expect_ok();
     }
+}
+
+#[test]
+fn revoke_and_close_say_that_an_api_server_still_accepts_the_session() {
+    let world = World::behind_gateway(&DIRS, "bypass");
+    let quorum = make_api_server_kit(&world, &["--issuer", &world.issuer.url]);
+    quorum.grant_access_to(&world.cluster);
+    world.issuer.trust_kits(&json!([{"kit": quorum.file}]));
+    let alice = quorum.participant("alice");
+    let kubeconfig = alice.file("api-server.kubeconfig");
+    write_atomically(
+        &kubeconfig,
+        &alice.run(&["verify", "--kubeconfig"]).expect_ok().stdout,
+    );
+    let direct = format!("--kubeconfig={}", path_arg(&kubeconfig));
+
+    for selection in ["--context=here", "--contexts=here"] {
+        quorum.run_ceremony(&OPEN_ARGS).expect_ok();
+        let sessions = emergency_sessions(alice);
+        let id = sessions[0]["credentialId"].as_str().expect("a string");
+
+        let revoke = alice
+            .machine
+            .gatepass(&["revoke", "--credential-id", id, selection])
+            .expect_ok();
+        alice.kubectl_in_emergency_session(&[&direct, "get", "--raw=/api/v1/secrets"]);
+        let close = alice.run(&["close"]).expect_ok();
+
+        assert_contains(&(revoke.stdout + revoke.stderr.as_str()), REMOVE_CA);
+        assert_contains(&close.stderr, REMOVE_CA);
+    }
+}
+
+#[test]
+fn close_names_no_api_server_for_a_p384_kit() {
+    let world = World::behind_gateway(&DIRS, "close-p384");
+    let quorum = make_kit(&world, &["--algorithm=ecdsa-p384"]);
+    world.issuer.trust_kits(&json!([{"kit": quorum.file}]));
+    quorum.run_ceremony(&OPEN_ARGS).expect_ok();
+
+    let close = quorum.participant("alice").run(&["close"]).expect_ok();
+
+    assert_contains(&close.stderr, "revoke --credential-id");
+    assert!(!close.stderr.contains(REMOVE_CA), "{close:?}");
 }
 
 #[test]
@@ -397,4 +446,39 @@ fn kit_for_public_gateway_uses_system_cas() {
         "{stderr}"
     );
     run_drill(world.cluster.ca_file()).expect_refused(&["was not issued by the"]);
+}
+
+#[test]
+fn messages_lead_through_replacing_a_kit_for_the_next_serving_ca() {
+    let world = World::behind_gateway(&DIRS, "next-ca");
+    let mut old = make_kit(&world, &[]);
+    let (old_kit, old_file) = (old.kit(), world.dir.join("old.kit"));
+    std::fs::rename(&old.file, &old_file).expect("both paths are on one file system");
+    world.issuer.trust_kits(&json!([{"kit": old_file}]));
+    old.run_ceremony(&["drill"]).expect_ok();
+
+    let alice = old.participants.remove(0);
+    write_atomically(&alice.file("next.crt"), &TestCa::new("next").pem());
+    let init = format!(
+        "--rotate --algorithm=ecdsa-p384 --cluster={} --server={url} --issuer={url} \
+         --server-ca=next.crt",
+        old_kit.payload().cluster,
+        url = world.issuer.url
+    );
+    let new = Quorum::create_by_holder(alice, old.participants, &Vec::from_iter(init.split(' ')));
+    assert_contains(&new.output, "Keep a copy");
+
+    world
+        .issuer
+        .trust_kits(&json!([{"kit": old_file}, {"kit": new.file}]));
+    let kit_flag = format!("--kit={}", path_arg(&new.file));
+    let drill = new.run_ceremony(&["drill", &kit_flag]).expect_ok();
+    assert_contains(&drill.stderr, "If the kit pins the server's next CA");
+
+    world.issuer.trust_kits(&json!([{"kit": new.file}]));
+    let doctor = new.participant("alice").machine.gatepass(&["doctor"]);
+    doctor.expect_failure_report(&[
+        &format!("(ECDSA P-384, CA ID {}) is ready", new.kit().ca_id()),
+        "store any kit that replaces it",
+    ]);
 }
