@@ -41,19 +41,19 @@ fn ceremony_needs_neither_provider_nor_issuer() {
 fn login_and_doctor_name_the_clusters_kit_in_an_outage() {
     const ADVICE: &str = "if you still cannot log in, run: kubectl gatepass break-glass open";
     let world = World::new(&DIRS, "advice");
-    let [alice, carol] = ["alice", "carol"].map(|name| {
+    let [alice, bob] = ["alice", "bob"].map(|name| {
         let machine = world.machine_without_desktop(name);
         machine.whoami();
         Participant::on_machine(machine, name, KeyKind::X25519)
     });
-    let bob = Participant::new(&world.dir, "bob", KeyKind::X25519);
-    let quorum = Quorum::create_by_holder(alice, vec![bob], &[]);
+    let carol = Participant::new(&world.dir, "carol", KeyKind::X25519);
+    let quorum = Quorum::create_by_holder(alice, vec![carol], &[]);
     let alice = &quorum.participant("alice").machine;
-    // Carol has only the kit of another cluster.
-    install_kit(&carol, &Quorum::new(&world.dir.join("other")).file);
+    // Bob has only the kit of another cluster.
+    install_kit(&bob, &Quorum::new(&world.dir.join("other")).file);
 
     let assert_advice = |check: &str| {
-        for (machine, has_kit) in [(alice, true), (&carol.machine, false)] {
+        for (machine, has_kit) in [(alice, true), (&bob.machine, false)] {
             let login = machine
                 .gatepass(&["login"])
                 .expect_refused(&["cannot be reached"]);

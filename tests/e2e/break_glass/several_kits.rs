@@ -9,7 +9,7 @@ use harness::system::process::write_atomically;
 use harness::system::terminal::Terminal;
 use harness::system::test_dirs::TestDirs;
 
-use crate::assertions::assert_contains;
+use crate::assertions::{assert_contains, unwrap_lines};
 use crate::deploy::manual::{BY_HAND_PAGE, block_with};
 
 static DIRS: TestDirs = TestDirs::new("several_kits");
@@ -52,7 +52,7 @@ fn manuals_kit_for_a_new_serving_ca_shows_as_p384_beside_the_old_one() {
         .stderr;
     let status = alice.run(&["status"]).stdout;
     for algorithm in ["Ed25519", "ECDSA P-384"] {
-        assert_contains(&choice, &format!("), {algorithm}, created"));
+        assert_contains(&unwrap_lines(&choice), &format!("), {algorithm}, created"));
         assert_contains(&status, &format!("algorithm   {algorithm}"));
     }
 }

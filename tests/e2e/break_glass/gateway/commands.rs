@@ -10,7 +10,7 @@ use harness::world::World;
 use serde_json::{Value, json};
 
 use super::DIRS;
-use crate::assertions::assert_contains;
+use crate::assertions::{assert_contains, unwrap_lines};
 use crate::break_glass::fleet::assert_row;
 
 const REMOVE_CA: &str = "docs/api-server-cas.md#remove-a-ca";
@@ -473,7 +473,10 @@ fn messages_lead_through_replacing_a_kit_for_the_next_serving_ca() {
         .trust_kits(&json!([{"kit": old_file}, {"kit": new.file}]));
     let kit_flag = format!("--kit={}", path_arg(&new.file));
     let drill = new.run_ceremony(&["drill", &kit_flag]).expect_ok();
-    assert_contains(&drill.stderr, "If the kit pins the server's next CA");
+    assert_contains(
+        &unwrap_lines(&drill.stderr),
+        "If the kit pins the server's next CA",
+    );
 
     world.issuer.trust_kits(&json!([{"kit": new.file}]));
     let doctor = new.participant("alice").machine.gatepass(&["doctor"]);
