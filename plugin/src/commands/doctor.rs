@@ -195,6 +195,7 @@ async fn run_checks(
     }
 
     let sessions = logged_in_profiles(trusted, store.as_ref(), now);
+    let emergency_sessions = EmergencySessionStore::new(paths).list(now);
     let kit_statuses = check_online(resolver).await;
     let certificate_gateways: Vec<_> = gateways
         .iter()
@@ -204,6 +205,7 @@ async fn run_checks(
     let local_state = kubeconfig::LocalState {
         break_glass_servers: &break_glass_servers(kit_statuses.as_deref().unwrap_or_default()),
         sessions: &sessions,
+        emergency_sessions: &emergency_sessions.open,
         store: store.as_ref(),
         certificate_gateways: &certificate_gateways,
         kubeconfig_flag: env.kubeconfig_flag.as_deref(),
@@ -230,7 +232,6 @@ async fn run_checks(
     results.extend(gateway_checks.await.into_iter().flatten());
     results.extend(kubeconfig_results);
 
-    let emergency_sessions = EmergencySessionStore::new(paths).list(now);
     results.extend(match &kit_statuses {
         Ok(kit_statuses) => break_glass::check(kit_statuses, &emergency_sessions, paths, now),
         Err(error) => vec![CheckResult::failed(

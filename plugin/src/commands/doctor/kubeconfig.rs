@@ -2,6 +2,7 @@
 
 use std::iter::once;
 
+use gatepass_break_glass::certificate::GROUP as BREAK_GLASS_GROUP;
 use gatepass_client::auth::credential::Credential;
 use gatepass_client::auth::groups;
 use gatepass_client::error::HINT_MARKER;
@@ -13,6 +14,7 @@ use gatepass_terminal::wait::wait_for;
 use serde_json::Value;
 
 use super::{CHECK_TIMEOUT, CheckResult, CheckStatus, MAX_HEAVY_CHECKS};
+use crate::break_glass::session::EmergencySession;
 use crate::cli::ConnectionArgs;
 use crate::kubernetes::context::Contexts;
 use crate::kubernetes::kubeconfig::Context;
@@ -23,6 +25,8 @@ use crate::parallel::for_each_cluster_up_to;
 const CHECK: &str = "kubeconfig";
 const REFUSAL_HINT: &str = "fix any failed check above, or log in again: kubectl gatepass login; \
     if that does not help, ask your platform team";
+const EMERGENCY_REFUSAL_HINT: &str = "fix any failed check above. If the emergency session was \
+    revoked, return to your own login: kubectl gatepass break-glass close";
 
 /// The inputs of the kubeconfig check. Most are results of other checks.
 #[derive(Clone, Copy, Default)]
@@ -33,6 +37,7 @@ pub(super) struct LocalState<'a> {
     pub(super) break_glass_servers: &'a [&'a str],
     /// The issuers and profiles for which this machine has a session.
     pub(super) sessions: &'a [(&'a str, &'a str)],
+    pub(super) emergency_sessions: &'a [EmergencySession],
     pub(super) store: Option<&'a Store>,
     /// The issuers whose gateway accepts a client certificate without a gateway token.
     pub(super) certificate_gateways: &'a [String],
@@ -97,6 +102,7 @@ async fn check_context(
 
     let subject = format!("kubectl to reach {server}");
     let line = wait_for(&subject, check_access(context, target, local_state)).await;
+    let line = suggest_closing(line, target, local_state.emergency_sessions);
     let line = suggest_repair(line, context, target, local_state.certificate_gateways);
     let fallback = (target.uses_gateway() && line.state == CheckStatus::Failed)
         .then(|| fallback_note(&context.name));
@@ -104,6 +110,21 @@ async fn check_context(
         .chain(check_profile(context))
         .chain(fallback)
         .collect()
+}
+
+/// A new login does not help against a refusal while kubectl uses an emergency session.
+fn suggest_closing(line: CheckResult, target: &Target, open: &[EmergencySession]) -> CheckResult {
+    let is_in_emergency = target
+        .issuer()
+        .is_some_and(|issuer| open.iter().any(|session| session.is_for_issuer(issuer)));
+    if !is_in_emergency || line.hint.as_deref() != Some(REFUSAL_HINT) {
+        return line;
+    }
+
+    CheckResult {
+        hint: Some(EMERGENCY_REFUSAL_HINT.into()),
+        ..line
+    }
 }
 
 fn fallback_note(context: &str) -> CheckResult {
@@ -310,12 +331,13 @@ fn interpret_whoami(
 fn describe_identity(context: &str, review: &[u8]) -> CheckResult {
     let review: Value = serde_json::from_slice(review).unwrap_or_default();
     let user = &review["status"]["userInfo"];
+    let is_internal = |group: &str| group.starts_with("system:") || group.starts_with("gatepass:");
     let groups: Vec<_> = user["groups"]
         .as_array()
         .into_iter()
         .flatten()
         .filter_map(Value::as_str)
-        .filter(|group| !group.starts_with("system:") && !group.starts_with("gatepass:"))
+        .filter(|group| *group == BREAK_GLASS_GROUP || !is_internal(group))
         .collect();
 
     let context = Escaped(context);

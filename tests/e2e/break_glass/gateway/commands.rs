@@ -161,6 +161,27 @@ fn revoke_and_close_say_that_an_api_server_still_accepts_the_session() {
 }
 
 #[test]
+fn doctor_advises_closing_a_revoked_session() {
+    let world = World::behind_gateway(&DIRS, "doctor-revoked");
+    let quorum = make_kit(&world, &[]);
+    let alice = quorum.participant("alice");
+    world.issuer.trust_kits(&json!([{"kit": quorum.file}]));
+    quorum.run_ceremony(&OPEN_ARGS).expect_ok();
+    let report = alice.machine.gatepass(&["doctor"]).expect_ok().stdout;
+    assert_contains(&report, "break-glass:alice (groups: gatepass:break-glass)");
+
+    let sessions = emergency_sessions(alice);
+    let id = sessions[0]["credentialId"].as_str().expect("a string");
+    alice
+        .machine
+        .gatepass(&["revoke", "--credential-id", id])
+        .expect_ok();
+
+    let doctor = alice.machine.gatepass(&["doctor"]);
+    doctor.expect_failure_report(&["return to your own login: kubectl gatepass break-glass close"]);
+}
+
+#[test]
 fn close_names_no_api_server_for_a_p384_kit() {
     let world = World::behind_gateway(&DIRS, "close-p384");
     let quorum = make_kit(&world, &["--algorithm=ecdsa-p384"]);
