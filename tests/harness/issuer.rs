@@ -678,13 +678,6 @@ impl Issuer {
         self.replica_from_binary(binary("gatepass-issuer"), name, change)
     }
 
-    /// Restarts with a client CA that the previous release can load. No API server trusts it.
-    pub fn restart_with_p256_client_ca(&mut self) {
-        self.shut_down();
-        self.setup.use_p256_client_ca();
-        self.start_again();
-    }
-
     /// Like `replica_with`, with another binary, such as an earlier release.
     pub fn replica_from_binary(
         &self,

@@ -62,7 +62,7 @@ impl World {
         })
     }
 
-    /// Like `with_setup`, with keys that a replica of the previous release can load.
+    /// Like `with_setup`, with the P-256 client CA that an upgrade from 0.4.0 keeps.
     pub fn upgraded(
         dirs: &TestDirs,
         name: &'static str,

@@ -293,7 +293,6 @@ fn fleet_block_follows_the_account_where_it_was_never_seen() {
 #[ignore = "release: needs git history"]
 fn blocks_work_across_releases() {
     let mut world = World::behind_gateway_with(&DIRS, "releases", &[]);
-    world.issuer.restart_with_p256_client_ca();
     let old_replica = world
         .issuer
         .replica_from_binary(released("gatepass-issuer"), "old", |_| {});
