@@ -127,7 +127,8 @@ breakGlassService:
 # The number of issuer pods.
 replicas: 2
 # The issuer container's resources. There is no CPU limit, because it would throttle the issuer even on an idle node. The memory limit
-# is enough for 10000 watches plus 1024 connections that each send a request of the maximum size at the same time.
+# is enough for 10000 watches plus 1024 connections that each send one request of the maximum size. It does not cover
+# a flood with many requests on each connection.
 resources:
   requests: {cpu: 50m, memory: 64Mi}
   limits: {memory: 1Gi}
