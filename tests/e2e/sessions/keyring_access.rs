@@ -1,8 +1,9 @@
 //! How the plugin uses a desktop keyring that is healthy, restarts, hangs or does not start.
 
 use std::process::Stdio;
+use std::thread;
 
-use harness::client::machine::{Browser, Keyring, Machine};
+use harness::client::machine::{Browser, Keyring, Machine, kubeconfig};
 use harness::system::process::until;
 use harness::system::terminal::Terminal;
 use harness::system::test_dirs::TestDirs;
@@ -142,6 +143,35 @@ fn keyring_that_starts_late_costs_no_login() {
     alice.end_keyring_outage();
 
     kubectl.finish().expect_ok();
+    assert_eq!(alice.opened_urls().len(), 1);
+}
+
+#[test]
+fn lend_waits_for_a_late_keyring_although_it_may_open_no_browser() {
+    let world = World::behind_gateway(&DIRS, "late-lend");
+    let dir = world.dir.join("alice");
+    let alice = Machine::with_keyring(
+        &dir,
+        "alice",
+        &world.idp,
+        Browser::Fast,
+        None,
+        Keyring::Unlocked,
+    );
+    alice.trust_issuer(&world.issuer);
+    alice.write_kubeconfig(&kubeconfig(vec![world.issuer.gateway_entry("here")]));
+    alice.whoami();
+    alice.configure(|config| config["browserWithoutTerminal"] = false.into());
+    alice.start_keyring_outage();
+
+    let mut monitor = alice.monitor_bus();
+    thread::scope(|scope| {
+        let lend = scope.spawn(|| alice.gatepass(&["lend", "--read", "--", "true"]));
+        monitor.wait_for("NameHasOwner");
+        alice.end_keyring_outage();
+
+        lend.join().expect("the command runs").expect_ok();
+    });
     assert_eq!(alice.opened_urls().len(), 1);
 }
 

@@ -55,7 +55,7 @@ pub async fn once(need: LoginNeed<'_>) -> Result<LoggedIn<'_>, Error> {
     // browsers.
     let would_disturb =
         !ctx.ui.interactive() && (requests.opened_browser_recently() || logins.is_unattended());
-    if would_disturb || would_undo_logout(ctx) {
+    if !ctx.ui.can_log_in() || would_disturb || would_undo_logout(ctx) {
         return Err(ctx.login_required(need.reason));
     }
 
@@ -65,8 +65,7 @@ pub async fn once(need: LoginNeed<'_>) -> Result<LoggedIn<'_>, Error> {
     log_in(ctx, lock, &LoginOptions::default(), trigger).await
 }
 
-/// Calls `request`. If that needs a login and the user can log in, calls `announce`, logs in and
-/// calls `request` again.
+/// Calls `request`. If that needs a login, calls `announce`, logs in and calls `request` again.
 pub async fn retry_after_login<T>(
     ctx: &TrustedContext<'_>,
     request: impl AsyncFn() -> Result<T, Error>,
@@ -74,7 +73,7 @@ pub async fn retry_after_login<T>(
 ) -> Result<T, Error> {
     let old_fingerprint = stored_fingerprint(ctx);
     let reason = match request().await {
-        Err(Error::LoginRequired { why, .. }) if ctx.ui.can_log_in() => why,
+        Err(Error::LoginRequired { why, .. }) => why,
         result => return result,
     };
 
