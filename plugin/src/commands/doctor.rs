@@ -162,7 +162,11 @@ async fn run_checks(
         trusted.as_deref().unwrap_or_default(),
     )];
     if let Some(warning) = unused_store::warning(settings, paths) {
-        results.push(CheckResult::warning("keyring", warning, unused_store::HINT));
+        results.push(CheckResult::warning(
+            "file store",
+            warning,
+            unused_store::HINT,
+        ));
     }
     results.extend(agent::check(settings).await);
 

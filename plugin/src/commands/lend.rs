@@ -8,7 +8,7 @@ use gatepass_api::{CertificateResponse, Delegation};
 use gatepass_client::auth::exchange::Scope;
 use gatepass_client::auth::streams::needs_user;
 use gatepass_client::config::settings::Environment;
-use gatepass_client::error::{CommandError, Error};
+use gatepass_client::error::{CommandError, Error, with_hint};
 use gatepass_client::keys::CredentialKey;
 use gatepass_client::os::clock::sleep;
 use gatepass_client::os::platform::Signals;
@@ -92,7 +92,9 @@ pub async fn lend(
 
     let ctx = &gateway.context;
     if let Some(warning) = impersonation_warning(gateway.source) {
-        ctx.say(&warning);
+        let has_all_namespaces = command.delegation.namespace.is_empty();
+        let hint = has_all_namespaces.then(|| "limit the program with --namespace".into());
+        ctx.say(&with_hint(warning, hint));
     }
 
     let outer = OuterLend::find(ctx.paths)?;
@@ -168,7 +170,7 @@ fn impersonation_warning(context: &Context) -> Option<String> {
 
     Some(format!(
         "WARNING: the context {} impersonates {}, but lend ignores that. The program reads with \
-         your own permissions, which may be wider\n  next: limit the program with --namespace",
+         your own permissions, which may be wider",
         Escaped(&context.name),
         Escaped(identity)
     ))

@@ -263,7 +263,7 @@ fn confirm(
     } else {
         lines.insert(
             0,
-            report::remaining_access(targets, command.block).join("\n"),
+            report::remaining_access(targets, command.block).join(" "),
         );
         format!("{result} {undo}\n{}", lines.join("\n"))
     };

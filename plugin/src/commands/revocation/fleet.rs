@@ -137,7 +137,7 @@ pub fn revoke(
     }
 
     if result.is_ok() && !command.dry_run && output == OutputFormat::Text {
-        let notes = report::remaining_access(&targets, command.block).join("\n");
+        let notes = report::remaining_access(&targets, command.block).join(" ");
         let verdict = "The revocation is in effect in every cluster above.";
         system.ui.say(&match Screen::stderr() {
             Some(_) => summary::describe(verdict, command, &targets, &revocations[0], &[]),

@@ -108,8 +108,7 @@ fn target_args(target: &Target) -> RevocationTargetArgs {
     args
 }
 
-/// Tells the operator which access the targets may still have, and how to end it. Each note is one
-/// line.
+/// Tells the operator which access the targets may still have, and how to end it.
 pub fn remaining_access(targets: &[Target], block: bool) -> Vec<&'static str> {
     let mut notes = vec![new_logins_note(targets, block)];
     if may_include_emergency_session(targets) {
