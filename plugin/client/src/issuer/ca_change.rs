@@ -9,19 +9,29 @@ use x509_parser::parse_x509_certificate;
 use crate::config::settings::normalize_certificates;
 use crate::http::{self, Connector, Route, Trust};
 
-/// Whether the issuer, which `trust` verifies, also publishes a CA that is not pinned. That is the
-/// first step of replacing a CA.
+struct Ca {
+    key: Vec<u8>,
+    not_before: i64,
+}
+
+/// Whether the issuer, which `trust` verifies, also publishes a new CA that is not pinned. That is
+/// the first step of replacing a CA.
 pub async fn is_announced(url: &str, route: Option<&Route>, trust: Trust<'_>) -> bool {
     let (Some(pinned), Ok(issuer)) = (trust.ca, http::connector(url, route, trust, None)) else {
         return false;
     };
 
-    let pinned_keys = public_keys(pinned);
     let published = published_cas(&issuer).await.unwrap_or_default();
-    // A CA that was renewed with its key still verifies, and `ca_expiry` warns about it in time.
-    public_keys(&published)
+    has_successor(&parse_cas(pinned), &parse_cas(&published))
+}
+
+fn has_successor(pinned: &[Ca], published: &[Ca]) -> bool {
+    // A CA that was renewed with its key still verifies, and `ca_expiry` warns about it in time. An
+    // older CA is retiring, perhaps after a theft, so nobody should be advised to trust it.
+    let succeeds = |ca: &Ca, old: &Ca| ca.key != old.key && ca.not_before >= old.not_before;
+    published
         .iter()
-        .any(|key| !pinned_keys.contains(key))
+        .any(|ca| pinned.iter().all(|old| succeeds(ca, old)))
 }
 
 /// Whether a certificate that the pinned CAs did not verify is from a CA that the issuer publishes.
@@ -45,13 +55,16 @@ async fn published_cas(issuer: &Connector) -> Option<String> {
     normalize_certificates(&String::from_utf8_lossy(response.body()))
 }
 
-fn public_keys(bundle: &str) -> Vec<Vec<u8>> {
+fn parse_cas(bundle: &str) -> Vec<Ca> {
     let blocks = pem::parse_many(bundle).unwrap_or_default();
-    let keys = blocks.iter().filter_map(|block| {
+    let cas = blocks.iter().filter_map(|block| {
         let (_, certificate) = parse_x509_certificate(block.contents()).ok()?;
-        Some(certificate.public_key().raw.to_vec())
+        Some(Ca {
+            key: certificate.public_key().raw.to_vec(),
+            not_before: certificate.validity().not_before.timestamp(),
+        })
     });
-    keys.collect()
+    cas.collect()
 }
 
 #[cfg(test)]
@@ -84,6 +97,18 @@ mod tests {
             let trust = Trust::only(Some(&pinned));
             assert_eq!(is_announced(&server.url, None, trust).await, expected);
         }
+    }
+
+    #[test]
+    fn retiring_ca_announces_no_change() {
+        let ca = |not_before: u8| Ca {
+            key: vec![not_before],
+            not_before: not_before.into(),
+        };
+        let published = [ca(1), ca(2)];
+
+        assert!(has_successor(&[ca(1)], &published));
+        assert!(!has_successor(&[ca(2)], &published));
     }
 
     #[tokio::test]

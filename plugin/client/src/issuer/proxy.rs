@@ -41,12 +41,15 @@ impl Interception {
             // Either value may be a bundle of several certificates.
             (Some(expected_ca), Some(published_ca)) => {
                 let is_subset = |part, whole| certificates_without(part, Some(whole)).is_none();
-                is_subset(expected_ca, &published_ca) || is_subset(&published_ca, expected_ca)
+                // The last test opens two more connections, which is slow behind some proxies.
+                is_subset(&published_ca, expected_ca)
+                    || (is_subset(expected_ca, &published_ca)
+                        && !ca_change::has_happened(url, None).await)
             }
             (None, None) => true,
             _ => false,
         };
-        if !is_unchanged || ca_change::has_happened(url, None).await {
+        if !is_unchanged {
             return None;
         }
 

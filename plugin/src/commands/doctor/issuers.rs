@@ -116,7 +116,7 @@ pub(super) async fn check<'a>(
     IssuerChecks { results, gateways }
 }
 
-/// This is only a note, because the CA that is not pinned may also be the one that is retiring.
+/// This is only a note, because the issuer may never switch to that CA.
 async fn note_announced_ca(
     result: CheckResult,
     trusted: &TrustedIssuer,
@@ -306,11 +306,12 @@ async fn explain_unknown_ca(
         let message = format!("{error}. The issuer's CA may have been replaced");
         CheckResult::failed("issuer", message, NEW_CA_HINT)
     };
-    if ca_change::has_happened(url, route).await {
-        return ca_changed();
-    }
 
     if route.is_some_and(|route| route.proxy.is_some()) {
+        if ca_change::has_happened(url, route).await {
+            return ca_changed();
+        }
+
         let message = format!("the kubeconfig's proxy-url may inspect TLS: {error}");
         let hint = format!("if it does, {INSPECTION_HINT}; otherwise, {SETUP_HINT}");
         return CheckResult::failed("issuer", message, hint);
