@@ -16,11 +16,14 @@ pub(crate) enum CaDefect {
          certificate"
     )]
     Subject(String),
-    #[error("the CA's name constraints do not allow all of the certificate's names")]
+    #[error(
+        "the CA's name constraints do not allow all of the certificate's names, or include a \
+         directory name, which the plugin does not support"
+    )]
     NameConstraints,
     #[error(
-        "the CA's certificate needs CA:TRUE, and any key usage extensions must allow keyCertSign \
-         and serverAuth"
+        "the CA's certificate needs CA:TRUE and no unknown critical extension, and any key usage \
+         extensions must allow keyCertSign and serverAuth"
     )]
     Usage,
     #[error("{0}")]
@@ -44,9 +47,6 @@ pub(crate) fn verify_generated(
     if leaf.issuer().as_raw() != ca.subject().as_raw() {
         return Err(CaDefect::Subject(ca.subject().to_string()));
     }
-    if !may_sign_for_servers(&ca) {
-        return Err(CaDefect::Usage);
-    }
 
     let verifier = tls::verifier(vec![ca_der.clone()]).map_err(other)?;
     let name = ServerName::try_from(host).map_err(other)?;
@@ -54,7 +54,8 @@ pub(crate) fn verify_generated(
     let has_name_constraints = matches!(ca.name_constraints(), Ok(Some(_)));
 
     match verifier.verify_server_cert(&leaf_der, &[], &name, &[], time) {
-        Ok(_) => Ok(()),
+        Ok(_) if may_sign_for_servers(&ca) => Ok(()),
+        Ok(_) => Err(CaDefect::Usage),
         Err(_) if has_name_constraints => Err(CaDefect::NameConstraints),
         Err(error) => Err(other(error)),
     }
@@ -66,8 +67,12 @@ fn may_sign_for_servers(ca: &X509Certificate<'_>) -> bool {
     let is_ca = ca.is_ca() || ca.version() == X509Version::V1;
     let key_usage = ca.key_usage().ok().flatten();
     let extended_usage = ca.extended_key_usage().ok().flatten();
+    let has_unknown_critical = ca
+        .iter_extensions()
+        .any(|extension| extension.critical && extension.parsed_extension().unsupported());
 
     is_ca
+        && !has_unknown_critical
         && key_usage.is_none_or(|usage| usage.value.key_cert_sign())
         && extended_usage.is_none_or(|usage| usage.value.server_auth || usage.value.any)
 }

@@ -42,6 +42,11 @@ pub(super) fn of_serving_ca(
     let host = url.host_str()?.trim_matches(['[', ']']);
     let defect = verify_generated(certificate, &tls.authority.as_ref()?.text, host, now).err()?;
 
+    // A proxy may not verify the certificate. Without a gateway, the only client is the plugin,
+    // which ignores how a CA may be used.
+    let may_work = config.listen.terminating_proxy.is_some()
+        || (config.gateway.is_none() && matches!(defect, CaDefect::Usage));
+
     Some(CaProblem {
         message: format!(
             "listen.tls.authority: clients cannot verify the certificate that the issuer generates \
@@ -49,8 +54,7 @@ pub(super) fn of_serving_ca(
              supply a serving certificate and its key in listen.tls.certificate and \
              listen.tls.key (with the chart, in tls.secret)"
         ),
-        // A proxy may not verify the certificate.
-        is_certain: config.listen.terminating_proxy.is_none(),
+        is_certain: !may_work,
     })
 }
 

@@ -154,13 +154,19 @@ fn passphrase_is_named_for_every_key() {
 #[test]
 fn serving_ca_fails_if_clients_would_reject_its_certificate() {
     let dir = init("serving");
-    let cases: [(&str, &[&str], &str); 6] = [
+    edit(&dir, |config| config["gateway"] = json!({}));
+    let cases: [(&str, &[&str], &str); 7] = [
         (REPEATED_SUBJECT, &[], "repeats an attribute"),
         ("/OU=IT/OU=PKI/CN=Example CA", &[], "repeats an attribute"),
         (SUBJECT, &[NAME_CONSTRAINTS], "name constraints"),
         (SUBJECT, &["basicConstraints=CA:FALSE"], "needs CA:TRUE"),
         (SUBJECT, &["keyUsage=digitalSignature"], "keyCertSign"),
         (SUBJECT, &["extendedKeyUsage=clientAuth"], "serverAuth"),
+        (
+            SUBJECT,
+            &["1.2.3.4=critical,ASN1:NULL"],
+            "critical extension",
+        ),
     ];
 
     for (subject, extensions, cause) in cases {
@@ -194,6 +200,32 @@ fn serving_ca_only_gets_a_warning_behind_a_terminating_proxy() {
         &check(&dir, 0),
         "WARNING  listen.tls.authority",
         &["DC=com"],
+    );
+}
+
+#[test]
+fn serving_ca_only_gets_a_warning_for_its_usage_without_a_gateway() {
+    let dir = init("direct-mode");
+    let usage = "extendedKeyUsage=clientAuth";
+
+    write_ca(&dir, "serving-ca", &ecparam_key(), SUBJECT, &[usage]);
+    assert_line(
+        &check(&dir, 0),
+        "WARNING  listen.tls.authority",
+        &["serverAuth"],
+    );
+
+    write_ca(
+        &dir,
+        "serving-ca",
+        &ecparam_key(),
+        SUBJECT,
+        &[usage, NAME_CONSTRAINTS],
+    );
+    assert_line(
+        &check(&dir, 1),
+        "FAILED   listen.tls.authority",
+        &["name constraints"],
     );
 }
 
