@@ -22,6 +22,8 @@ pub const UNREACHABLE_URL: &str = "https://127.0.0.1:1";
 pub struct FakeUi {
     /// Makes the UI non-interactive.
     pub non_interactive: bool,
+    /// Whether a login may open a browser without a terminal.
+    pub opens_browser: bool,
     pub confirms: bool,
     pub output: Mutex<Vec<String>>,
 }
@@ -39,6 +41,10 @@ impl Ui for FakeUi {
 
     fn interactive(&self) -> bool {
         !self.non_interactive
+    }
+
+    fn can_log_in(&self) -> bool {
+        self.interactive() || self.opens_browser
     }
 
     fn confirm(&self, question: &str) -> bool {

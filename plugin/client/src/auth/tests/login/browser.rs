@@ -15,6 +15,7 @@ use crate::testing::fake_home::{FakeHome, FakeUi};
 /// Makes the machine open login pages with `program`, and takes away its terminal.
 fn use_browser(home: &mut FakeHome, program: &str) {
     home.ui.non_interactive = true;
+    home.ui.opens_browser = true;
     home.settings.has_browser = true;
     home.settings.file.browser_command = Some(vec![program.into()]);
 }
