@@ -3,8 +3,8 @@
 //!
 //! A WebSocket shell receives the reason, which kubectl prints. A JSON watch that is between two
 //! events receives a last event of type `ERROR`, with the reason in a `Status`. For any other
-//! request, or a client that does not read in time, the stream or its connection is aborted. See
-//! [`Registration::abort`].
+//! request, or a client that does not read in time, the connection is closed, or only the stream if
+//! the reason [is routine](is_routine).
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -79,7 +79,14 @@ pub(super) struct Registration {
     /// Why and when the request was closed.
     closed: OnceLock<(AccessDenied, Instant)>,
     /// Set if the request ends itself when notified. See [`Self::until_closed`].
-    closer: OnceLock<Notify>,
+    closer: OnceLock<Closer>,
+}
+
+struct Closer {
+    notify: Notify,
+    /// Whether the request can tell its client the reason. If not, it is notified only of a
+    /// [routine](is_routine) reason.
+    can_explain: bool,
 }
 
 /// Receives the denial of a request to which the API server has not yet responded. It fails once
@@ -329,8 +336,12 @@ impl Registration {
 
     /// Waits until the gateway closes the request. From this call on, the caller has
     /// [`CLOSE_TIMEOUT`] to end the request itself.
-    pub(super) async fn until_closed(&self) {
-        self.closer.get_or_init(Notify::new).notified().await;
+    pub(super) async fn until_closed(&self, can_explain: bool) {
+        let closer = self.closer.get_or_init(|| Closer {
+            notify: Notify::new(),
+            can_explain,
+        });
+        closer.notify.notified().await;
     }
 
     /// Why the request was closed, if it should have ended by now.
@@ -341,8 +352,10 @@ impl Registration {
 
     fn close(&self, denied: AccessDenied) {
         self.closed.get_or_init(|| (denied.clone(), Instant::now()));
-        if let Some(closer) = self.closer.get() {
-            return closer.notify_one();
+        if let Some(closer) = self.closer.get()
+            && (closer.can_explain || is_routine(&denied))
+        {
+            return closer.notify.notify_one();
         }
         let sender = lock(&self.denial_sender).take();
         if sender.is_none_or(|sender| sender.send(denied.clone()).is_err()) {
@@ -350,15 +363,21 @@ impl Registration {
         }
     }
 
-    /// Closes the whole connection, unless the user's newer requests on it may still be authorized.
     fn abort(&self, reason: &AccessDenied) {
-        match reason {
-            AccessDenied::OpenTooLong
-            | AccessDenied::LostPermissions
-            | AccessDenied::NotRenewed => self.connection.cancel_request(),
-            _ => self.connection.cancel(),
+        if is_routine(reason) {
+            return self.connection.cancel_request();
         }
+        self.connection.cancel();
     }
+}
+
+/// Whether the reason concerns only this request. The user may repeat it, and their newer requests
+/// on the same connection continue.
+pub(super) fn is_routine(reason: &AccessDenied) -> bool {
+    matches!(
+        reason,
+        AccessDenied::OpenTooLong | AccessDenied::LostPermissions | AccessDenied::NotRenewed
+    )
 }
 
 #[cfg(test)]

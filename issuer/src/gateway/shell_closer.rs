@@ -28,7 +28,7 @@ pub(super) async fn run<S, F: Future<Output = ()>>(
     }));
     tokio::select! {
         () = &mut relay => return,
-        () = registration.until_closed() => {}
+        () = registration.until_closed(true) => {}
     }
     // Polling the relay again also retries its pending read, which now yields the reason.
     tokio::select! {

@@ -14,18 +14,18 @@ use futures_util::{FutureExt as _, StreamExt as _, stream};
 use serde_json::json;
 
 use super::Rejection;
-use super::registry::Registration;
+use super::registry::{Registration, is_routine};
 
 /// Makes a watch end with an `ERROR` event when its request is closed. Only an uncompressed stream
-/// of JSON events can take one.
+/// of JSON events can take one. Any other watch just ends if the reason is routine, because after a
+/// reset, client-go would log an error and list everything again.
 pub(super) fn explain_closing(response: Response, registration: &Arc<Registration>) -> Response {
     let headers = response.headers();
     let media_type = headers.get(CONTENT_TYPE).map(|value| value.as_bytes());
     let is_json_stream = media_type
         .is_some_and(|media_type| media_type.starts_with(b"application/json"))
-        && !headers.contains_key(CONTENT_ENCODING)
-        && !headers.contains_key(CONTENT_LENGTH);
-    if response.status() != StatusCode::OK || !is_json_stream {
+        && !headers.contains_key(CONTENT_ENCODING);
+    if response.status() != StatusCode::OK || headers.contains_key(CONTENT_LENGTH) {
         return response;
     }
 
@@ -33,9 +33,10 @@ pub(super) fn explain_closing(response: Response, registration: &Arc<Registratio
         let waiter = Arc::clone(registration);
         let mut watch = Watch {
             events: Some(body.into_data_stream()),
+            is_json_stream,
             is_between_events: true,
             registration: Arc::clone(registration),
-            closed: async move { waiter.until_closed().await }.boxed(),
+            closed: async move { waiter.until_closed(is_json_stream).await }.boxed(),
         };
         Body::from_stream(stream::poll_fn(move |context| watch.poll_chunk(context)))
     })
@@ -44,7 +45,8 @@ pub(super) fn explain_closing(response: Response, registration: &Arc<Registratio
 struct Watch {
     /// The API server's response, until the request is closed.
     events: Option<BodyDataStream>,
-    /// The API server ends each event with a newline, and writes no others.
+    is_json_stream: bool,
+    /// The API server ends each JSON event with a newline, and writes no others.
     is_between_events: bool,
     registration: Arc<Registration>,
     closed: BoxFuture<'static, ()>,
@@ -61,7 +63,10 @@ impl Watch {
 
         if let Some(reason) = self.registration.close_reason() {
             self.events = None;
-            if !self.is_between_events {
+            if !self.is_json_stream && is_routine(reason) {
+                return Poll::Ready(None);
+            }
+            if !self.is_json_stream || !self.is_between_events {
                 let aborted = io::Error::from(io::ErrorKind::ConnectionAborted);
                 return Poll::Ready(Some(Err(axum::Error::new(aborted))));
             }
@@ -97,6 +102,13 @@ mod tests {
     use crate::server::CancelHandle;
 
     const JSON: [(&str, &str); 1] = [("content-type", "application/json")];
+    const OTHER_ENCODINGS: [&[(&str, &str)]; 2] = [
+        &[(
+            "content-type",
+            "application/vnd.kubernetes.protobuf;stream=watch",
+        )],
+        &[JSON[0], ("content-encoding", "gzip")],
+    ];
 
     struct OpenWatch {
         api_server: UnboundedSender<io::Result<&'static str>>,
@@ -173,14 +185,25 @@ mod tests {
 
     #[tokio::test]
     async fn cuts_other_encodings_at_once() {
-        let protobuf = [(
-            "content-type",
-            "application/vnd.kubernetes.protobuf;stream=watch",
-        )];
-        for headers in [&protobuf[..], &[JSON[0], ("content-encoding", "gzip")]] {
-            let watch = OpenWatch::after("\n", headers);
+        for headers in OTHER_ENCODINGS {
+            let mut watch = OpenWatch::after("\n", headers);
             watch.close();
             assert!(watch.connection.is_cancelled());
+            assert!(watch.client.next().await.unwrap().is_err());
+        }
+    }
+
+    #[tokio::test]
+    async fn ends_other_encodings_without_an_error_at_their_maximum_age() {
+        for headers in OTHER_ENCODINGS {
+            let mut watch = OpenWatch::after("\n", headers);
+            watch
+                .registry
+                .reauthorize(NOW, |_| Err(AccessDenied::OpenTooLong));
+            watch.api_server.send(Ok("later event")).unwrap();
+
+            assert!(watch.client.next().await.is_none());
+            assert!(!watch.connection.is_cancelled());
         }
     }
 
