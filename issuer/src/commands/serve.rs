@@ -6,12 +6,10 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::pin::pin;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use futures_util::future::maybe_done;
 use gatepass_core::policy::revocation::RevocationCache;
 use rustix::io::Errno;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -267,39 +265,37 @@ impl Replica {
             readiness.set(true);
             pending().await
         };
-
-        let (stop_clients, clients_stopped) = watch::channel(false);
-        let mut clients = pin!(maybe_done(server::serve(
+        let mut deadline = Instant::now();
+        let shutdown = async {
+            tokio::select! {
+                () = become_ready => {}
+                () = stop => {}
+            }
+            readiness.set(false);
+            tracing::info!("shutting down: finishing requests in flight");
+            deadline = Instant::now() + limits.shutdown_timeout;
+        };
+        let limits = Limits {
+            evicts_unauthenticated: true,
+            ..limits
+        };
+        let router = routes::router(app, self.gateway);
+        let tls = Some(targets.tls);
+        server::serve(
             listeners.clients,
-            Some(targets.tls),
-            routes::router(app, self.gateway),
-            Limits {
-                evicts_unauthenticated: true,
-                ..limits
-            },
+            tls,
+            router,
+            limits,
             self.workers,
-            wait_for_stop(clients_stopped),
-        )));
-        tokio::select! {
-            () = &mut clients => {}
-            () = become_ready => {}
-            () = stop => {}
-        }
+            shutdown,
+        )
+        .await;
 
-        readiness.set(false);
-        tracing::info!("shutting down: finishing requests in flight");
-        let deadline = Instant::now() + limits.shutdown_timeout;
-        stop_clients.send_replace(true);
-
-        // However slow a client is, the webhooks must have time to stop before the deadline.
-        let head_start = limits
-            .shutdown_timeout
-            .saturating_sub(WEBHOOK_SHUTDOWN_TIME);
-        let _is_still_draining = timeout(head_start, &mut clients).await;
+        // Even if a client has used up the timeout, the webhooks must ask for their retries.
+        let deadline = deadline.max(Instant::now() + WEBHOOK_SHUTDOWN_TIME);
         stop_auxiliary.send_replace(true);
-
-        let auxiliary_stopped = async { while auxiliary.join_next().await.is_some() {} };
-        let ((), _timed_out) = tokio::join!(clients, timeout_at(deadline, auxiliary_stopped));
+        let all_stopped = async { while auxiliary.join_next().await.is_some() {} };
+        let _timed_out = timeout_at(deadline, all_stopped).await;
     }
 }
 
