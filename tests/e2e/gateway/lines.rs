@@ -5,12 +5,11 @@ use std::time::Duration;
 
 use harness::net::http2::Http2Client;
 use harness::net::line::{Line, Speed};
-use harness::system::process::until;
+use harness::system::process::{until, within};
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;
 use serde_json::{Value, json};
 
-use crate::assertions::assert_contains;
 use crate::gateway::{metric, open_requests};
 
 static DIRS: TestDirs = TestDirs::new("lines");
@@ -71,6 +70,15 @@ impl User {
             Http2Client::connect(line.port, &issuer.serving_ca, &identity),
             line,
         )
+    }
+
+    /// Creates six ConfigMaps, whose list is larger than the client's flow-control window.
+    fn create_large_list(&self) {
+        let (client, _) = self.at_api_server(Speed::default());
+        for _ in 0..6 {
+            let write = client.post(&self.config_maps(""), &large_config_map());
+            assert_eq!(write.finish(), 201);
+        }
     }
 
     fn config_maps(&self, query: &str) -> String {
@@ -172,10 +180,7 @@ fn download_arrives_whole_while_the_server_stops() {
         World::behind_gateway_with(&DIRS, "downloader", &[]),
     );
     let path = user.config_maps("");
-    let (nearby_client, _) = user.at_api_server(Speed::default());
-    for _ in 0..6 {
-        assert_eq!(nearby_client.post(&path, &large_config_map()).finish(), 201);
-    }
+    user.create_large_list();
     let assert_arrives_whole = |client: Http2Client, stop: &dyn Fn()| {
         let response = client.get(&path).response();
         stop();
@@ -199,22 +204,23 @@ fn revocation_reaches_a_stopping_replica_whose_client_has_stalled() {
         setup.enable_gateway();
         setup.edit(|config| config["limits"] = json!({"shutdownTimeout": "2m"}));
     });
-    let mut user = User::new("stalled-leaver", world);
+    let user = User::new("stalled-leaver", world);
+    user.create_large_list();
     let (client, line) = user.at_gateway(DISTANT);
-    let _watch = client.get(&user.config_maps("watch=true")).response();
+    let _unread_list = client.get(&user.config_maps("")).response();
     line.stall();
 
     let World {
         issuer, cluster, ..
-    } = &mut user.world;
+    } = &user.world;
     issuer.signal("TERM");
     until("the replica is stopping", || {
         issuer.log().contains("shutting down")
     });
     cluster.revoke(user.name, &json!({"target": {"user": user.name}}));
 
-    issuer.shut_down();
-    let log = issuer.log();
-    assert_contains(&log, "shutdown complete");
-    assert!(!log.contains("did not finish within"), "{log}");
+    // Without the revocation, the replica would wait for twice as long.
+    within(Duration::from_secs(60), "the replica stops", || {
+        issuer.log().contains("shutdown complete")
+    });
 }
