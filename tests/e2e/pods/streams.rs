@@ -574,7 +574,7 @@ fn streams_survive_renewal_until_groups_change() {
             .try_iter()
             .find(|line| line.contains("the log ended"))
     });
-    assert!(last_line.contains("EOF"), "{last_line}");
+    assert!(last_line.contains("CANCEL"), "{last_line}");
 }
 
 #[test]
