@@ -122,16 +122,15 @@ fn ten_large_writes_send_megabytes_in_one_round_trip() {
 fn write_survives_thirty_reads_that_are_cancelled_during_a_stall() {
     let user = User::with_shared_cluster("canceller");
     let path = user.config_maps("");
-    // Once this much of the write has been sent, so have the client's earlier frames.
-    let padding = " ".repeat(4000);
+    // With a delay, the stall could end before the first request has reached it.
+    let speed = Speed::default();
 
-    for (client, line) in [user.at_api_server(DISTANT), user.at_gateway(DISTANT)] {
+    for (client, line) in [user.at_api_server(speed), user.at_gateway(speed)] {
         let mut write = client.start_post(&path);
         line.stall();
-        let reads: Vec<_> = (0..30).map(|_| client.get(&path)).collect();
-        assert_sends(&line, padding.len(), || write.send(&padding));
-        reads.into_iter().for_each(|read| read.cancel());
-        assert_sends(&line, padding.len(), || write.send(&padding));
+        // Each request takes at least 40 bytes, and each cancellation 13.
+        let reads = assert_sends(&line, 30 * 40, || [(); 30].map(|()| client.get(&path)));
+        assert_sends(&line, 30 * 13, || reads.map(|read| read.cancel()));
         line.resume();
 
         write.send(r#"{"metadata": {"generateName": "beside-"}}"#);

@@ -9,6 +9,7 @@ use harness::issuer::Replica;
 use harness::issuer::findings::credential_id;
 use harness::net::line::Line;
 use harness::net::tls;
+use harness::operator::Operator;
 use harness::system::process::until;
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;
@@ -82,10 +83,13 @@ impl Rollout {
 fn blocked_user_stays_out_with_the_default_policy() {
     let rollout = Rollout::start("default-policy", "authorize.kubeconfig", "NoOpinion");
     let alice = rollout.alice();
-    let block = json!({"target": {"user": "alice"}, "blockIssuance": true});
-    rollout.world.cluster.revoke("alice", &block);
-    alice.wait_for_status(403, Instant::now());
     let successor = rollout.world.issuer.replica("successor");
+    // `revoke` waits for the webhook probe, whose call must not be taken for Alice's.
+    let operator = Operator::new(&rollout.world);
+    operator
+        .run(&["revoke", "--user=alice", "--block"])
+        .expect_ok();
+    alice.wait_for_status(403, Instant::now());
 
     assert_eq!(
         rollout.replace_replica_during_request(&successor, &alice),

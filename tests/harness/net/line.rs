@@ -185,14 +185,21 @@ impl State {
 
         let write = async move {
             let mut is_stalled = self.is_stalled.subscribe();
-            while let Some((arrival, chunk)) = in_transit.recv().await {
+            while let Some((arrival, mut chunk)) = in_transit.recv().await {
                 if arrival > Instant::now() {
                     sleep_until(arrival).await;
                 }
                 if let Some(rate) = bytes_per_second {
                     sleep(Duration::from_secs(chunk.len() as u64) / rate).await;
                 }
-                let _never_closed = is_stalled.wait_for(|is_stalled| !is_stalled).await.is_ok();
+
+                // What was sent during a stall arrives all at once.
+                if *is_stalled.borrow() {
+                    let _never_closed = is_stalled.wait_for(|is_stalled| !is_stalled).await.is_ok();
+                    while let Ok((_, next)) = in_transit.try_recv() {
+                        chunk.extend(next);
+                    }
+                }
 
                 to.write_all(&chunk).await?;
             }
