@@ -66,6 +66,10 @@ pub(crate) trait Connections: Send + Sync {
     /// A client that reuses connections.
     fn client(&self) -> kube::Client;
 
+    /// A client that waits up to `read_timeout` for a response. It has its own connections, and
+    /// reuses them only for a moment, so that it rarely waits that long for a failed server.
+    fn slow_client(&self, read_timeout: Duration) -> kube::Client;
+
     /// Makes the next requests of [`Self::client`] use new connections. Open requests continue.
     fn reconnect(&self);
 
@@ -134,6 +138,12 @@ impl Endpoint {
 impl Connections for Endpoint {
     fn client(&self) -> kube::Client {
         self.api_server(Arc::clone(&self.transport)).into_client()
+    }
+
+    fn slow_client(&self, read_timeout: Duration) -> kube::Client {
+        let mut transport = Transport::new(&self.config, &self.tls, &self.server_name);
+        transport.http1.allow_slow_responses(read_timeout);
+        self.api_server(Arc::new(transport)).into_client()
     }
 
     fn reconnect(&self) {

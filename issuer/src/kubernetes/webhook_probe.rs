@@ -209,6 +209,10 @@ mod tests {
             self.0[0].clone()
         }
 
+        fn slow_client(&self, _: Duration) -> Client {
+            self.client()
+        }
+
         fn reconnect(&self) {}
 
         fn separate_client(&self) -> Client {

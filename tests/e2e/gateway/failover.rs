@@ -1,6 +1,6 @@
-//! The gateway in front of two API servers behind HAProxy, one of which fails.
+//! The gateway in front of an API server that fails or becomes slow.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use harness::kubernetes::cluster::twin::Twin;
 use harness::net::http::{Http, runtime, wait_until_closed};
@@ -128,4 +128,31 @@ fn survives_the_loss_of_an_api_server() {
     twin.restart();
     until("HAProxy uses it again", || paul().reaches(Server::Failing));
     assert_only_bob_is_refused(3, &mut watch);
+}
+
+#[test]
+fn serves_users_and_enforces_a_block_while_etcd_is_slow() {
+    let _runtime_guard = runtime().enter();
+    let mut world = World::behind_gateway_with(&DIRS, "slow-etcd", &[]);
+    let twin = Twin::start(&world.cluster);
+    let kubeconfig = world.cluster.issuer_kubeconfig_via(twin.port);
+    world
+        .issuer
+        .edit(|config| config["revocation"]["kubeconfig"] = json!(kubeconfig));
+    world.issuer.restart();
+    let [alice, bob] = ["alice", "bob"].map(|name| User::at_gateway(&world, name));
+
+    twin.etcd.set_round_trip(Duration::from_millis(3500));
+
+    let slow_since = Instant::now();
+    until("an unconfirmed view would have become too old", || {
+        assert_eq!(alice.open("/version").status(), 200);
+        slow_since.elapsed() > Duration::from_secs(35)
+    });
+    world.cluster.revoke(
+        "bob",
+        &json!({"target": {"user": "bob"}, "blockIssuance": true}),
+    );
+    until("Bob is refused", || bob.open("/version").status() == 403);
+    assert_eq!(alice.open("/version").status(), 200);
 }

@@ -36,7 +36,7 @@ pub struct Line {
 }
 
 struct State {
-    speed: Speed,
+    speed: watch::Sender<Speed>,
     backend: Mutex<SocketAddr>,
     is_stalled: watch::Sender<bool>,
     from_clients: Traffic,
@@ -77,7 +77,7 @@ impl Line {
     fn start(backend: SocketAddr, speed: Speed) -> Self {
         let (listener, port) = listen();
         let state = Arc::new(State {
-            speed,
+            speed: watch::Sender::new(speed),
             backend: Mutex::new(backend),
             is_stalled: watch::Sender::new(false),
             from_clients: Traffic::default(),
@@ -95,6 +95,12 @@ impl Line {
 
     pub fn url(&self) -> String {
         format!("https://localhost:{}", self.port)
+    }
+
+    /// Applies to open connections too.
+    pub fn set_round_trip(&self, round_trip: Duration) {
+        let speed = &self.state.speed;
+        speed.send_modify(|speed| speed.round_trip = round_trip);
     }
 
     /// Stops delivering in both directions, without closing any connection.
@@ -129,10 +135,11 @@ impl Line {
 impl State {
     async fn forward(self: Arc<Self>, mut client: TcpStream) -> io::Result<()> {
         let backend = *self.backend.lock().expect("the mutex is not poisoned");
-        let rate = self.speed.download_bytes_per_second;
+        let speed = *self.speed.borrow();
+        let rate = speed.download_bytes_per_second;
 
         // The kernel has completed TCP's handshake at once, so add its round trip here.
-        sleep(self.speed.round_trip).await;
+        sleep(speed.round_trip).await;
         let socket = TcpSocket::new_v4()?;
         if rate.is_some() {
             // Otherwise megabytes would wait here, where the server cannot discard them.
@@ -172,7 +179,7 @@ impl State {
                     .closes
                     .fetch_add((len == 0).into(), Ordering::SeqCst);
 
-                let arrival = Instant::now() + self.speed.round_trip / 2;
+                let arrival = Instant::now() + self.speed.borrow().round_trip / 2;
                 let is_broken = sender
                     .send((arrival, buffer[..len].to_vec()))
                     .await

@@ -28,6 +28,8 @@ use crate::workers::PerWorker;
 /// Shorter than the API server's idle timeout of 90 seconds, because a request sent on a closing
 /// connection can be lost.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The same for a pool whose read timeout is too long to reveal a frozen server.
+const SHORT_IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum number of response bytes buffered for a slow reader. The response headers must fit.
 pub(super) const MAX_BUFFER_LEN: usize = 64 * 1024;
 /// Maximum number of response headers. The API server sends one header per warning. It limits the
@@ -36,6 +38,7 @@ const MAX_HEADERS: usize = 2000;
 
 pub(super) struct Http1Pool {
     connector: Connector,
+    idle_timeout: Duration,
     /// hyper cannot limit a connection's age, so each client is replaced with all its connections.
     clients: PerWorker<Mutex<Option<Expiring<Http1Client>>>>,
     unpooled_client: Http1Client,
@@ -88,11 +91,18 @@ impl Http1Pool {
 
         Self {
             connector: connector(Some(user_timeout)),
+            idle_timeout: IDLE_TIMEOUT,
             clients: PerWorker::new(Mutex::default),
             unpooled_client: client_builder()
                 .pool_max_idle_per_host(0)
                 .build(connector(None)),
         }
+    }
+
+    /// Raises the read timeout for responses, but not for handshakes.
+    pub(super) fn allow_slow_responses(&mut self, read_timeout: Duration) {
+        self.connector.read_timeout = Some(read_timeout);
+        self.idle_timeout = SHORT_IDLE_TIMEOUT;
     }
 
     pub(super) fn send(&self, request: Request<Body>) -> ResponseFuture {
@@ -101,7 +111,9 @@ impl Http1Pool {
             return client.request(request);
         }
 
-        let client = client_builder().build(self.connector.clone());
+        let client = client_builder()
+            .pool_idle_timeout(self.idle_timeout)
+            .build(self.connector.clone());
         let response = client.request(request);
         *slot = Some(Expiring::new(Arc::new(client)));
         response
@@ -122,7 +134,6 @@ fn client_builder() -> Builder {
     let mut builder = Client::builder(TokioExecutor::new());
     builder
         .pool_timer(TokioTimer::new())
-        .pool_idle_timeout(IDLE_TIMEOUT)
         .http1_max_buf_size(MAX_BUFFER_LEN)
         .http1_max_headers(MAX_HEADERS);
     builder

@@ -24,7 +24,7 @@ impl Store {
     /// Claims the notification with this ID. The Event names no user, because many users can read
     /// Events.
     pub(crate) async fn claim_break_glass_notification(&self, id: &str) -> Result<Claim, String> {
-        let client = self.resource.client.clone();
+        let client = self.quick.client.clone();
         let event = Event {
             metadata: ObjectMeta {
                 name: Some(format!("gatepass-break-glass.{id}")),

@@ -1,27 +1,25 @@
 //! A fake API server for tests. It checks resource versions and preconditions, and serves watches.
 
+mod link;
+
 use std::collections::BTreeMap;
 use std::hash::{BuildHasherDefault, DefaultHasher};
-use std::io;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use axum::body::{Body, Bytes};
-use futures_util::stream;
+use axum::body::Bytes;
 use gatepass_api::revocation::{PLURAL, Revocation};
 use gatepass_core::policy::revocation::RevocationCache;
-use http_body_util::BodyExt as _;
-use hyper::{Request, Response};
 use kube::Client;
+pub(crate) use link::Incident;
+use link::Link;
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc2822;
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout_at};
 use tower::util::rng::HasherRng;
 
-use super::{Store, WATCH_TIMEOUT};
+use super::{READ_TIMEOUT, Store};
 use crate::clock::Clock;
 use crate::kubernetes::api_server::Connections;
 
@@ -29,7 +27,7 @@ use crate::kubernetes::api_server::Connections;
 #[derive(Clone, Default)]
 pub(crate) struct FakeApiServer {
     state: Arc<Mutex<FakeState>>,
-    is_cut_off: Arc<AtomicBool>,
+    link: Arc<Mutex<Link>>,
 }
 
 type OtherClient = Arc<dyn Fn(&mut FakeState, &str) + Send + Sync>;
@@ -40,6 +38,8 @@ pub(crate) struct FakeState {
     /// The resource version of the last write.
     pub(crate) version: u64,
     pub(crate) requests: Vec<String>,
+    /// The total number of objects in all lists.
+    pub(crate) listed_objects: usize,
     /// How often a client has discarded its connections.
     pub(crate) reconnects: usize,
     /// Watch events, each with its resource version.
@@ -162,6 +162,7 @@ impl FakeState {
                     .map(|(_, object)| object)
                     .filter(is_listed)
                     .collect();
+                self.listed_objects += items.len();
                 (
                     200,
                     json!({"metadata": {"resourceVersion": self.version.to_string()}, "items": items}),
@@ -249,7 +250,11 @@ fn failure_status(code: u16, reason: &str) -> (u16, Value) {
 
 impl Connections for FakeApiServer {
     fn client(&self) -> Client {
-        self.client()
+        self.client_with_read_timeout(READ_TIMEOUT)
+    }
+
+    fn slow_client(&self, read_timeout: Duration) -> Client {
+        self.client_with_read_timeout(read_timeout)
     }
 
     fn reconnect(&self) {
@@ -270,93 +275,6 @@ impl FakeApiServer {
             jitter: Mutex::new(Box::new(jitter)),
             ..Store::with_connections(Box::new(self.clone()), Arc::clone(revocations), clock)
         }
-    }
-
-    pub(crate) fn client(&self) -> Client {
-        let server = self.clone();
-        let service = tower::service_fn(move |request: Request<kube::client::Body>| {
-            let server = server.clone();
-            async move {
-                let (head, body) = request.into_parts();
-                let query = head.uri.query().unwrap_or_default();
-                let is_watch = query.contains("watch=true");
-                if server.is_cut_off.load(Ordering::Relaxed) {
-                    return Err(io::Error::from(io::ErrorKind::ConnectionRefused));
-                }
-                if server.state().initializing && (is_watch || query.contains("Selector=")) {
-                    let (code, status) = failure_status(429, "storage is (re)initializing");
-                    let body = Body::from(status.to_string());
-                    return Ok(Response::builder().status(code).body(body).unwrap());
-                }
-                if is_watch {
-                    let version = parameter(query, "resourceVersion")
-                        .unwrap()
-                        .parse()
-                        .unwrap();
-                    return Ok(Response::new(server.watch(version)));
-                }
-                let body = body.collect().await.unwrap().to_bytes();
-                let is_slow = head.method == "GET" && server.state().slow;
-                if is_slow {
-                    tokio::time::sleep(Duration::from_secs(1)).await;
-                }
-                let (status, response) =
-                    server
-                        .state()
-                        .respond(head.method.as_str(), head.uri.path(), query, &body);
-                if is_slow {
-                    tokio::time::sleep(Duration::from_secs(1)).await;
-                }
-                // Server-side apply creates objects too.
-                if head.method == "POST" || head.method == "PATCH" && query.contains("fieldManager")
-                {
-                    let gate = Arc::clone(&server.state().create_gate);
-                    drop(gate.lock().await);
-                }
-                let body = Body::from(response.to_string());
-                let mut response = Response::builder().status(status);
-                if let Some(date) = server.state().date() {
-                    response = response.header("date", date);
-                }
-                Ok(response.body(body).unwrap())
-            }
-        });
-        Client::new(service, "default")
-    }
-
-    /// Streams the events after `version` as they happen, until the watch times out.
-    fn watch(self, version: u64) -> Body {
-        let deadline = Instant::now() + Duration::from_secs(WATCH_TIMEOUT.into());
-        let next_event = move |(server, version): (Self, u64)| async move {
-            let mut new_event = server.state().new_event.subscribe();
-            while !server.is_cut_off.load(Ordering::Relaxed) {
-                let event = server.state().event_after(version);
-                if let Some((version, event)) = event {
-                    return Ok(Some((event, (server, version))));
-                }
-                if !matches!(timeout_at(deadline, new_event.changed()).await, Ok(Ok(()))) {
-                    break;
-                }
-            }
-            if server.is_cut_off.load(Ordering::Relaxed) || server.state().interrupts_watches {
-                return Err(io::Error::from(io::ErrorKind::ConnectionReset));
-            }
-            Ok(None)
-        };
-        Body::from_stream(stream::try_unfold((self, version), next_event))
-    }
-
-    /// Another link to the same server.
-    pub(crate) fn new_link(&self) -> Self {
-        Self {
-            state: Arc::clone(&self.state),
-            is_cut_off: Arc::default(),
-        }
-    }
-
-    /// Makes all requests and watches on this link fail, or work again.
-    pub(crate) fn set_cut_off(&self, is_cut_off: bool) {
-        self.is_cut_off.store(is_cut_off, Ordering::Relaxed);
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, FakeState> {

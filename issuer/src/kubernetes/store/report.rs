@@ -16,8 +16,10 @@ use kube::api::{Patch, PatchParams};
 use kube::core::response::reason::{CONFLICT, NOT_FOUND};
 use serde_json::Value;
 use tokio::sync::{Notify, mpsc};
+use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use super::lookalikes::Candidates;
 use super::revocation_object::RevocationObject;
 use super::seen::{Seen, Sighting};
 use super::status::{ReplicaView, StatusUpdate};
@@ -33,6 +35,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The queue of revocations whose status may need an update, each with the time at which it was
 /// read.
 pub(super) type StatusQueue = mpsc::Sender<(Instant, RevocationObject)>;
+
+pub(super) fn queue_status(revocation: RevocationObject, status_queue: &StatusQueue) {
+    let _full = status_queue.try_send((Instant::now(), revocation));
+}
 
 /// The state behind the statuses that this replica writes.
 #[derive(Debug, Default)]
@@ -226,7 +232,7 @@ impl Store {
         object: RevocationObject,
         delayed: &StatusQueue,
     ) {
-        match self.status_update(&object) {
+        match self.status_update(&object).await {
             Some(update) if update.delay.is_zero() => {
                 self.patch_status(&object, update.patch).await
             }
@@ -254,8 +260,16 @@ impl Store {
         }
     }
 
-    fn status_update(&self, object: &RevocationObject) -> Option<StatusUpdate> {
+    async fn status_update(&self, object: &RevocationObject) -> Option<StatusUpdate> {
+        // Comparing with every known name takes long. It must hold up neither the requests that
+        // need the lock, nor the watch if the runtime has one thread.
+        yield_now().await;
+        let target = object.target();
+        let candidates = target.map(|target| self.observations.seen().candidates(target));
+        let lookalikes = candidates.map(Candidates::compare).unwrap_or_default();
+
         let replica = ReplicaView {
+            lookalikes: &lookalikes,
             seen: &self.observations.seen(),
             is_enforcing: self.observations.is_enforcing.load(Ordering::Relaxed),
             is_direct: self.observations.is_direct.load(Ordering::Relaxed),
@@ -267,7 +281,7 @@ impl Store {
     }
 
     async fn write_status(&self, object: &RevocationObject) {
-        if let Some(update) = self.status_update(object) {
+        if let Some(update) = self.status_update(object).await {
             self.patch_status(object, update.patch).await;
         }
     }

@@ -1,6 +1,6 @@
 //! Lists and watches Kubernetes objects of any kind.
 
-use futures_util::{AsyncBufReadExt as _, AsyncReadExt as _, Stream, StreamExt as _};
+use futures_util::{AsyncBufReadExt as _, Stream, StreamExt as _, io};
 use gatepass_api::pruned::PrunedJson;
 use gatepass_api::revocation::{GROUP, VERSION};
 use kube::Client;
@@ -10,6 +10,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::object::Object;
+use super::revocation_object::parse_version;
 
 /// The default number of objects in a list response. It is small, because the allocator keeps as
 /// much memory for each thread as the largest response needed.
@@ -32,6 +33,13 @@ pub(crate) enum WatchChange {
     Bookmark(String),
 }
 
+/// Whose resource version to read.
+#[derive(Clone, Copy)]
+pub(super) enum Source {
+    Etcd,
+    WatchCache,
+}
+
 impl ResourceClient {
     pub(crate) fn gatepass(client: Client, kind: &str) -> Self {
         let resource = ApiResource::from_gvk(&GroupVersionKind::gvk(GROUP, VERSION, kind));
@@ -43,20 +51,23 @@ impl ResourceClient {
 
     /// Lists page by page and passes each object to `on_object`. Returns the list's resource
     /// version. A whole page of `T` is in memory at once, so a long list needs a compact type.
+    /// The page size is chosen here, unless `parameters` has a limit.
     pub(crate) async fn list<T: Clone + DeserializeOwned>(
         &self,
         parameters: ListParams,
         mut on_object: impl FnMut(T),
     ) -> Result<String, kube::Error> {
-        let mut page_params = parameters.limit(SMALL_PAGE);
+        let mut page_params = parameters;
+        page_params.limit.get_or_insert(SMALL_PAGE);
         let mut buffer = Vec::new();
         loop {
             let request = Request::new(self.api.resource_url()).list(&page_params);
             let request = request.map_err(kube::Error::BuildRequest)?;
             // Keep one copy of the body. kube's own list makes three.
-            let mut body = Box::pin(self.client.request_stream(request).await?);
+            let body = self.client.request_stream(request).await?;
             buffer.clear();
-            let read_result = body.read_to_end(&mut buffer).await;
+            // `read_to_end` would zero the buffer's free space at every poll.
+            let read_result = io::copy_buf(body, &mut buffer).await;
             read_result.map_err(kube::Error::ReadEvents)?;
             let list: ObjectList<T> =
                 serde_json::from_slice(&buffer).map_err(kube::Error::SerdeError)?;
@@ -97,6 +108,24 @@ impl ResourceClient {
             let event: WatchEvent = serde_json::from_str(&line).map_err(kube::Error::SerdeError)?;
             event.into_change()
         }))
+    }
+
+    /// A list that returns only a resource version, for [`Self::read_version`].
+    pub(super) fn version_request(&self, source: Source) -> kube::Result<hyper::Request<Vec<u8>>> {
+        // No object can have this name.
+        let no_objects = ListParams::default().fields("metadata.name=-");
+        let parameters = match source {
+            Source::Etcd => no_objects,
+            Source::WatchCache => no_objects.match_any(),
+        };
+        let request = Request::new(self.api.resource_url()).list(&parameters);
+        request.map_err(kube::Error::BuildRequest)
+    }
+
+    pub(super) async fn read_version(&self, request: hyper::Request<Vec<u8>>) -> kube::Result<u64> {
+        let list: ObjectList<Object> = self.client.request(request).await?;
+        let version = list.metadata.resource_version.unwrap_or_default();
+        Ok(parse_version(&version))
     }
 
     /// Unlike [`Api::delete`], this does not parse the response, which can be the whole object.

@@ -94,3 +94,8 @@ impl RevocationObject {
         }
     }
 }
+
+/// Parses a resource version. Returns 0 if it is not a number.
+pub(super) fn parse_version(version: &str) -> u64 {
+    version.parse().unwrap_or_default()
+}

@@ -10,7 +10,7 @@ use gatepass_api::revocation::{Subject, Target};
 use gatepass_core::timestamp::Timestamp;
 use gatepass_core::token::ids;
 
-use super::spelling::{Spelling, similarity};
+use super::lookalikes::Candidates;
 
 /// How long a name or an account is remembered. It must be longer than a weekend, during which most
 /// users get no certificates.
@@ -18,8 +18,6 @@ const MAX_AGE: Duration = Duration::from_hours(7 * 24);
 /// At least this many of the latest session IDs and credential IDs are remembered, and at most
 /// twice as many.
 const MIN_IDS: usize = 50_000;
-/// The maximum number of similar names to suggest.
-const MAX_SUGGESTIONS: usize = 5;
 
 /// A user or workload that was authenticated by an ID token or a Gatepass credential.
 #[derive(Clone, Copy, Debug)]
@@ -181,48 +179,34 @@ impl Seen {
         self.accounts.values()
     }
 
-    /// The targets that probably mean the same user or group as `target`, each with the time of its
-    /// latest login.
-    pub(super) fn other_spellings(&self, target: &Target) -> Vec<(Target, Timestamp)> {
-        let candidates = match target {
+    /// The known names that may be other spellings of `target`, or similar to it.
+    pub(super) fn candidates(&self, target: &Target) -> Candidates {
+        let others = match target {
             Target::Session(_) | Target::CredentialId(_) => Vec::new(),
             // Some providers' URLs end with a slash, which is easily added or left out.
-            Target::Subject(Subject { issuer, subject }) => vec![Target::Subject(Subject {
-                issuer: issuer
-                    .strip_suffix('/')
-                    .map_or(format!("{issuer}/"), str::to_owned),
-                subject: subject.clone(),
-            })],
-            Target::User(name) | Target::Group(name) | Target::Uid(name) => {
-                let spelling = Spelling::new(name, &self.prefixes);
-                self.other_names(target)
-                    .filter(|other| spelling.matches(&Spelling::new(other.value(), &self.prefixes)))
-                    .cloned()
-                    .collect()
+            Target::Subject(Subject { issuer, subject }) => {
+                let other = Target::Subject(Subject {
+                    issuer: issuer
+                        .strip_suffix('/')
+                        .map_or(format!("{issuer}/"), str::to_owned),
+                    subject: subject.clone(),
+                });
+                Vec::from_iter(self.name(&other).map(|name| (other, name.last_login)))
             }
+            Target::User(_) | Target::Group(_) | Target::Uid(_) => self
+                .names
+                .iter()
+                .filter(|(other, _)| other.kind() == target.kind() && *other != target)
+                .map(|(other, name)| (other.clone(), name.last_login))
+                .collect(),
         };
-        let with_login = |other: Target| self.name(&other).map(|name| (other, name.last_login));
-        candidates.into_iter().filter_map(with_login).collect()
-    }
 
-    /// The usernames or groups that are similar to the target's, closest first.
-    pub(super) fn similar_names(&self, target: &Target) -> Vec<&str> {
-        let (Target::User(name) | Target::Group(name)) = target else {
-            return Vec::new();
-        };
-        let similar: BTreeSet<_> = self
-            .other_names(target)
-            .filter_map(|other| Some((similarity(other.value(), name)?, other.value())))
-            .collect();
-        let names = similar.into_iter().map(|(_, name)| name);
-        names.take(MAX_SUGGESTIONS).collect()
-    }
-
-    fn other_names(&self, target: &Target) -> impl Iterator<Item = &Target> {
-        let target = target.clone();
-        self.names
-            .keys()
-            .filter(move |other| other.kind() == target.kind() && **other != target)
+        Candidates {
+            target: target.clone(),
+            is_target_known: self.contains(target),
+            others,
+            prefixes: self.prefixes.clone(),
+        }
     }
 
     /// The start of the period that this replica remembers.

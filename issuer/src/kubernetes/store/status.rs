@@ -17,6 +17,7 @@ use gatepass_core::policy::revocation::{RevocationCache, ValidRevocation};
 use gatepass_core::timestamp::Timestamp;
 use serde_json::{Value, json};
 
+use super::lookalikes::Lookalikes;
 use super::revocation_object::RevocationObject;
 use super::seen::{NamedAccount, Seen};
 use crate::kubernetes::webhook_probe::{ProbeResult, REMEDY};
@@ -36,6 +37,8 @@ const SIMILAR_NAMES_MARKER: &str = "Similar names:";
 
 pub(super) struct ReplicaView<'a> {
     pub(super) seen: &'a Seen,
+    /// Those of the revocation's target.
+    pub(super) lookalikes: &'a Lookalikes,
     /// Whether this replica is a gateway, or an API server has called its authorization webhook.
     pub(super) is_enforcing: bool,
     /// Whether an API server has called the webhook, so that requests can avoid the gateway.
@@ -135,7 +138,7 @@ impl ReplicaView<'_> {
                 "Not seen here since {}.",
                 self.seen.since(self.now).to_rfc3339()
             );
-            let similar_names = self.seen.similar_names(target);
+            let similar_names = &self.lookalikes.similar_names;
             if !similar_names.is_empty() {
                 // A replica that knows no similar name may have written first.
                 let lists_no_names = |old: &Condition| {
@@ -196,7 +199,7 @@ impl ReplicaView<'_> {
 
     fn add_spellings(&self, draft: &mut StatusDraft<'_>, revocation: &ValidRevocation<'_>) {
         let mut spellings = draft.status.other_spellings();
-        let mut added = self.seen.other_spellings(&revocation.spec().target);
+        let mut added = self.lookalikes.other_spellings.clone();
 
         // An account from another cluster that is not blocked here keeps access under its other
         // name.

@@ -26,7 +26,10 @@ const REQUESTER_LABEL: &str = "gatepass.dev/asker";
 /// timeout.
 const WATCH_TIMEOUT: u32 = 3;
 
-pub(crate) struct SudoRequests(ResourceClient);
+pub(crate) struct SudoRequests {
+    objects: ResourceClient,
+    watches: ResourceClient,
+}
 
 /// A request, and the object that it was read from.
 pub(crate) struct StoredRequest {
@@ -43,8 +46,11 @@ pub(crate) enum WriteOutcome {
 }
 
 impl SudoRequests {
-    pub(super) fn new(client: Client) -> Self {
-        Self(ResourceClient::gatepass(client, KIND))
+    pub(super) fn new(client: Client, watch_client: Client) -> Self {
+        Self {
+            objects: ResourceClient::gatepass(client, KIND),
+            watches: ResourceClient::gatepass(watch_client, KIND),
+        }
     }
 
     pub(crate) async fn get(&self, id: &str, cluster: &Cluster) -> Result<StoredRequest, Refusal> {
@@ -52,7 +58,9 @@ impl SudoRequests {
         if !is_request_id(id) {
             return Err(Error::NotFound.into());
         }
-        let object = get_if_exists(&self.0.api, id).await.map_err(to_refusal)?;
+        let object = get_if_exists(&self.objects.api, id)
+            .await
+            .map_err(to_refusal)?;
         let object = object.ok_or(Error::NotFound)?;
         let request =
             verify_request(&object, cluster, &cluster.hmac_keys).ok_or(Error::NotFound)?;
@@ -72,7 +80,7 @@ impl SudoRequests {
             ..ListParams::default()
         };
         let mut requests = Vec::new();
-        let listing = self.0.list(parameters, |object: Object| {
+        let listing = self.objects.list(parameters, |object: Object| {
             let mut keys = std::iter::once(&cluster.hmac_keys).chain(&cluster.retired_keys);
             requests.extend(keys.find_map(|keys| verify_request(&object, cluster, keys)))
         });
@@ -91,7 +99,11 @@ impl SudoRequests {
             REQUESTER_LABEL.into(),
             request.requester().subject_id().into(),
         );
-        let created = self.0.api.create(&PostParams::default(), &object).await;
+        let created = self
+            .objects
+            .api
+            .create(&PostParams::default(), &object)
+            .await;
         created.map(drop).map_err(to_refusal)
     }
 
@@ -103,7 +115,7 @@ impl SudoRequests {
     ) -> Result<WriteOutcome, Refusal> {
         let object = to_object(new, old.object.metadata, cluster);
         match self
-            .0
+            .objects
             .api
             .replace(&new.id(), &PostParams::default(), &object)
             .await
@@ -123,7 +135,7 @@ impl SudoRequests {
         // Watch from the current state: after a few minutes, the object's own resource version is
         // too old for the API server.
         let changes = self
-            .0
+            .watches
             .watch(&parameters.timeout(WATCH_TIMEOUT), "0")
             .await
             .map_err(to_refusal)?;
@@ -135,7 +147,7 @@ impl SudoRequests {
     /// Deletes old requests. `now` is the API server's time.
     pub(super) async fn sweep(&self, now: Timestamp) -> Result<(), kube::Error> {
         let mut expired_names = Vec::new();
-        let listing = self.0.list(ListParams::default(), |object: Object| {
+        let listing = self.objects.list(ListParams::default(), |object: Object| {
             if object
                 .creation_timestamp()
                 .is_some_and(|created| created.0.as_second() < (now - REQUEST_RETENTION).to_unix())
@@ -145,7 +157,7 @@ impl SudoRequests {
         });
         listing.await.map(drop).or_else(ignore_missing)?;
         for name in expired_names {
-            let deleted = self.0.delete(&name, &DeleteParams::default()).await;
+            let deleted = self.objects.delete(&name, &DeleteParams::default()).await;
             deleted.or_else(ignore_missing)?;
         }
         Ok(())

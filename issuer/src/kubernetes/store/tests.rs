@@ -1,4 +1,5 @@
 mod connections;
+mod incidents;
 mod odd_objects;
 
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -11,6 +12,7 @@ use serde_json::{Value, json};
 use super::fake::FakeApiServer;
 use super::revocation_object::RevocationObject;
 use super::sweep::SweepError;
+use super::watch::LARGE_LIST;
 use super::*;
 
 const NOW: Timestamp = Timestamp::from_unix(1_790_000_000);

@@ -13,7 +13,6 @@ use super::object::Object;
 use super::revocation_object::RevocationObject;
 use super::{MAX_WRITE_ATTEMPTS, Store, error_message};
 use crate::kubernetes::lookup::get_if_exists;
-use crate::sync::lock;
 
 const ERROR_PREFIX: &str = "the revocation could not be written";
 
@@ -118,13 +117,8 @@ impl Store {
     /// Applies the revocation on this replica immediately, without waiting for the watch.
     fn apply_locally(&self, object: Object) -> Result<(), WriteError> {
         let revocation = RevocationObject::new(object);
-        let validated = revocation.validate().map_err(WriteError::Invalid)?;
-        let mut pending = lock(&self.pending_writes);
-        self.revocations
-            .update(|view| view.insert(&revocation.name, &validated));
-        if let Some(writes) = &mut *pending {
-            writes.push(revocation);
-        }
+        revocation.validate().map_err(WriteError::Invalid)?;
+        self.mirror.apply_own_write(revocation);
         Ok(())
     }
 }

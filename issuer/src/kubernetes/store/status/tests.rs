@@ -90,15 +90,19 @@ impl Fixture {
     }
 
     fn update(&self, replica: usize) -> Option<StatusUpdate> {
+        let seen = &self.replicas[replica];
+        let object = self.parsed();
+        let lookalikes = object.target().map(|it| seen.candidates(it).compare());
         let replica = ReplicaView {
-            seen: &self.replicas[replica],
+            seen,
+            lookalikes: &lookalikes.unwrap_or_default(),
             is_enforcing: self.is_enforcing[replica],
             is_direct: self.is_direct,
             probe: self.probes[replica].clone(),
             revocations: &self.revocations,
             now: NOW,
         };
-        replica.status_update(&self.parsed())
+        replica.status_update(&object)
     }
 
     /// Lets the replicas write in turn until neither has anything to add.

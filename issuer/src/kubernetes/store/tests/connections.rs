@@ -3,9 +3,11 @@
 use axum::http::Request;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::time::Instant;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
+use super::super::fake::Incident;
 use super::*;
 use crate::kubernetes::api_server::anonymous_config;
 use crate::kubernetes::api_server::test_support::{acceptor_and_ca, hold_clock, pass, read_head};
@@ -40,36 +42,78 @@ impl SlowServer {
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn consistent_read_waits_for_a_slow_connection() {
-    let (server, store) = SlowServer::with_store().await;
-    let read = tokio::spawn(async move { store.etcd_version().await });
-    let _clock_guard = hold_clock();
-
-    let mut stream = server.receive_request().await;
-    let list = json!({"metadata": {"resourceVersion": "7"}, "items": []});
-    let response = format!("HTTP/1.1 200 OK\r\n\r\n{list}");
+async fn respond_with_version(stream: &mut TlsStream<TcpStream>, version: &str) {
+    let list = json!({"metadata": {"resourceVersion": version}, "items": []}).to_string();
+    let response = format!(
+        "HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{list}",
+        list.len()
+    );
     stream.write_all(response.as_bytes()).await.unwrap();
-    stream.shutdown().await.unwrap();
-
-    assert_eq!(read.await.unwrap().unwrap(), 7);
 }
 
 #[tokio::test(start_paused = true)]
-async fn consistent_read_times_out_three_seconds_after_it_is_sent() {
+async fn quick_read_is_repeated_on_a_connection_that_was_slow_to_open() {
     let (server, store) = SlowServer::with_store().await;
-    let read = tokio::spawn(async move { store.consistent_read().await });
+    let read = tokio::spawn(async move { store.quick_read().await });
+    let _clock_guard = hold_clock();
+
+    let mut stream = server.receive_request().await;
+    respond_with_version(&mut stream, "7").await;
+    read_head(&mut stream).await;
+    respond_with_version(&mut stream, "8").await;
+
+    assert_eq!(read.await.unwrap().unwrap(), 8);
+}
+
+#[tokio::test(start_paused = true)]
+async fn quick_read_times_out_before_the_api_server_gives_up_on_its_cache() {
+    let (server, store) = SlowServer::with_store().await;
+    let read = tokio::spawn(async move { store.quick_read().await });
 
     let _silent_stream = server.receive_request().await;
     let sent_at = Instant::now();
 
     let error = read.await.unwrap().unwrap_err();
     assert!(error.to_string().contains("timed out waiting"), "{error}");
-    assert_eq!(sent_at.elapsed().as_secs(), 3);
+    assert_eq!(sent_at.elapsed().as_secs(), 2);
 }
 
 #[tokio::test(start_paused = true)]
-async fn silent_connection_fails_five_seconds_after_its_handshake() {
+async fn busy_replica_does_not_take_a_late_response_for_a_quick_one() {
+    let fixture = Fixture::new();
+    fixture.api_server.set_incident(Incident {
+        is_cache_stuck: true,
+        ..Incident::default()
+    });
+    fixture.api_server.state().version += 1;
+
+    // By the time that the replica looks, both the response and its timeout are due.
+    let mut read = std::pin::pin!(fixture.store.quick_read());
+    let outcome = loop {
+        if let Ok(outcome) = tokio::time::timeout(Duration::from_millis(10), &mut read).await {
+            break outcome;
+        }
+        tokio::time::sleep(Duration::from_secs(4)).await;
+    };
+
+    assert!(outcome.is_err(), "{outcome:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn silent_connection_fails_the_first_list_five_seconds_after_its_handshake() {
+    let (server, store) = SlowServer::with_store().await;
+    let list = tokio::spawn(async move { store.relist(&mpsc::channel(1).0).await });
+
+    let _silent_stream = server.receive_request().await;
+    let sent_at = Instant::now();
+
+    let error = error_message(&list.await.unwrap().unwrap_err());
+    assert!(error.contains("connection error: timed out"), "{error}");
+    assert_eq!(sent_at.elapsed().as_secs(), 5);
+}
+
+#[tokio::test(start_paused = true)]
+async fn other_calls_wait_for_thirty_seconds() {
     let (server, store) = SlowServer::with_store().await;
     let list = tokio::spawn(async move { store.check().await });
 
@@ -78,7 +122,7 @@ async fn silent_connection_fails_five_seconds_after_its_handshake() {
 
     let error = list.await.unwrap().unwrap_err();
     assert!(error.contains("connection error: timed out"), "{error}");
-    assert_eq!(sent_at.elapsed().as_secs(), 5);
+    assert_eq!(sent_at.elapsed().as_secs(), 30);
 }
 
 #[tokio::test(start_paused = true)]
@@ -113,7 +157,11 @@ async fn read_that_cannot_connect_discards_no_connection_and_confirms_nothing() 
         async move { client.send(request).await }
     });
     let store = Arc::get_mut(&mut fixture.store).unwrap();
-    store.resource = ResourceClient::gatepass(kube::Client::new(service, "default"), KIND);
+    store.quick = ResourceClient::gatepass(kube::Client::new(service, "default"), KIND);
+    // The slow checks always need a new connection.
+    let slow_link = fixture.api_server.new_link();
+    slow_link.set_cut_off(true);
+    store.resource = ResourceClient::gatepass(slow_link.client(), KIND);
 
     tokio::spawn(Arc::clone(&fixture.store).watch_forever());
     fixture.advance_clocks(20).await;

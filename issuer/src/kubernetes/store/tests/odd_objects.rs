@@ -2,7 +2,8 @@
 
 use axum::body::Body;
 use axum::http::Response;
-use kube::api::DeleteParams;
+use futures_util::TryStreamExt as _;
+use kube::api::{DeleteParams, WatchParams};
 use proptest::prelude::*;
 use proptest::sample::select;
 use proptest::test_runner::RngSeed;

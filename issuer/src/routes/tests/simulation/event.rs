@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+pub(super) use crate::kubernetes::store::fake::Incident;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum User {
     Ann,
@@ -111,6 +113,9 @@ pub(super) enum Event {
     Restart(Replica),
     CutOff(Replica),
     Reconnect(Replica),
+    /// Concerns the API server that the replica uses.
+    StartIncident(Replica, Incident),
+    EndIncident(Replica),
     Wait(i64),
 }
 
@@ -168,6 +173,10 @@ impl fmt::Display for Event {
             Self::Restart(replica) => write!(f, "{replica} restarts"),
             Self::CutOff(replica) => write!(f, "{replica} can no longer read revocations"),
             Self::Reconnect(replica) => write!(f, "{replica} can read revocations again"),
+            Self::StartIncident(replica, incident) => {
+                write!(f, "the API server of {replica} has an {incident:?}")
+            }
+            Self::EndIncident(replica) => write!(f, "the API server of {replica} recovers"),
             Self::Wait(seconds) => write!(f, "{seconds} s pass"),
         }
     }

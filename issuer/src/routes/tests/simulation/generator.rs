@@ -6,13 +6,17 @@ use proptest::sample::select;
 use proptest::strategy::Union;
 use proptest_state_machine::ReferenceStateMachine;
 
-use super::event::{ClusterName, Device, Event, Machine, Replica, Selection, Target, User};
+use super::event::{
+    ClusterName, Device, Event, Incident, Machine, Replica, Selection, Target, User,
+};
 
 /// The durations of revocations, in seconds.
 pub(super) const SHORT: i64 = 180;
 pub(super) const LONG: i64 = 30 * 24 * 3600;
 /// Each wait passes another limit of the manual.
 const WAITS: [i64; 10] = [5, 12, 40, 70, 200, 200, 200, 400, 660, 12 * 3600];
+/// The seconds that a call to a slow etcd takes. The manual promises access up to the last.
+const ETCD_DELAYS: [u64; 5] = [0, 2, 3, 4, 10];
 const GROUPS: [&str; 2] = ["dev", "oncall"];
 
 /// The events so far, and the themes that this history has. Leaving out whole themes makes long
@@ -30,6 +34,7 @@ struct Themes {
     other_targets: bool,
     restarts: bool,
     outages: bool,
+    incidents: bool,
 }
 
 impl ReferenceStateMachine for Generator {
@@ -37,17 +42,19 @@ impl ReferenceStateMachine for Generator {
     type Transition = Event;
 
     fn init_state() -> BoxedStrategy<Self> {
-        let generator = |[names, streams, other_targets, restarts, outages]: [bool; 5]| Self {
+        let generator = |[names, streams, other_targets, restarts, outages, incidents]: [bool;
+                             6]| Self {
             themes: Themes {
                 names: names || !streams,
                 streams,
                 other_targets,
                 restarts,
                 outages,
+                incidents,
             },
             events: Vec::new(),
         };
-        any::<[bool; 5]>().prop_map(generator).no_shrink().boxed()
+        any::<[bool; 6]>().prop_map(generator).no_shrink().boxed()
     }
 
     fn transitions(state: &Self) -> BoxedStrategy<Event> {
@@ -126,9 +133,12 @@ impl Generator {
             other_targets,
             restarts,
             outages,
+            incidents,
         } = self.themes;
-        let [names, streams, other_targets, restarts, outages] =
-            [names, streams, other_targets, restarts, outages].map(u32::from);
+        let [names, streams, other_targets, restarts, outages, incidents] =
+            [names, streams, other_targets, restarts, outages, incidents].map(u32::from);
+        let start_incident = (client.clone(), incident())
+            .prop_map(|((_, replica), incident)| Event::StartIncident(replica, incident));
         let mut choices = vec![
             (6, log_in(user()).boxed()),
             (1 + 2 * streams, by_client(Event::Renew)),
@@ -153,6 +163,11 @@ impl Generator {
             (2 * outages * names, Just(Event::Retry).boxed()),
             (4 * restarts, at_replica(Event::Restart)),
             (4 * outages, at_replica(Event::CutOff)),
+            (4 * incidents, start_incident.boxed()),
+            (
+                4 * incidents,
+                select(&WAITS[..3]).prop_map(Event::Wait).boxed(),
+            ),
             (3, select(&WAITS[..]).prop_map(Event::Wait).boxed()),
         ];
         if let Some(Event::Rename(user, _) | Event::Join(user, _) | Event::Leave(user, _)) =
@@ -171,6 +186,7 @@ impl Generator {
             | Event::Block(target, selection, _)
             | Event::BlockExact(target, selection, _) => Some(Event::Unrevoke(target, selection)),
             Event::CutOff(replica) => Some(Event::Reconnect(replica)),
+            Event::StartIncident(replica, _) => Some(Event::EndIncident(replica)),
             _ => None,
         });
         choices.extend(reversals.map(|reversals| (2 + 3 * outages, reversals)));
@@ -199,6 +215,17 @@ fn command(
     arguments
         .prop_map(move |(target, selection, seconds)| event(target, selection, seconds))
         .boxed()
+}
+
+fn incident() -> impl Strategy<Value = Incident> {
+    (select(&ETCD_DELAYS[..]), any::<[bool; 3]>()).prop_map(
+        |(etcd_delay, [is_cache_stuck, has_old_etcd, reorders_lists])| Incident {
+            etcd_delay,
+            is_cache_stuck,
+            has_old_etcd,
+            reorders_lists,
+        },
+    )
 }
 
 fn user() -> BoxedStrategy<User> {

@@ -8,7 +8,7 @@ use fakes::ClientSession;
 use gatepass_api::revocation::spread::ReportedAccount;
 use gatepass_api::revocation::{self as api, Subject};
 
-use super::event::{ClusterName, Event, Machine, Replica, Selection, Target, User};
+use super::event::{ClusterName, Event, Incident, Machine, Replica, Selection, Target, User};
 use super::model::{Accounts, Claims, Command, Credential, Model, Revoked, Session, Stream, Truth};
 use super::world::{OpenStream, StreamKind, Token, World, provider};
 
@@ -174,6 +174,8 @@ impl History {
                 self.open_stream(machine, replica, StreamKind::Watch)
                     .await?
             }
+            // The clock stands still during a request, so a slow write would never finish.
+            Event::LogOut(_, replica) if self.model.has_incident(replica) => {}
             Event::LogOut(machine, replica) => self.log_out(machine, replica).await?,
             Event::Rename(user, name) => {
                 if self.accounts.iter().all(|account| account.name != name) {
@@ -228,6 +230,15 @@ impl History {
                 self.model.set_cut_off(replica, is_cut_off);
                 self.world.set_cut_off(replica, is_cut_off);
             }
+            Event::StartIncident(replica, incident) if !self.model.has_incident(replica) => {
+                self.model.start_incident(replica);
+                self.world.set_incident(replica, incident);
+            }
+            Event::EndIncident(replica) if self.model.has_incident(replica) => {
+                self.model.end_incident(replica);
+                self.world.set_incident(replica, Incident::default());
+            }
+            Event::StartIncident(..) | Event::EndIncident(_) => {}
             Event::Wait(seconds) => self.world.wait(seconds).await,
         }
         Ok(())

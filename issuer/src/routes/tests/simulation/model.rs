@@ -12,6 +12,12 @@ const MAX_TOKEN_AGE: i64 = 600;
 const MAX_SESSION_AGE: i64 = 12 * 3600;
 const RENEWAL_GRACE: i64 = 30;
 const CLOCK_LEEWAY: i64 = 30;
+/// How long a replica may miss a change of the revocations during an incident.
+const MAX_DELAY: i64 = 30;
+/// How long after an incident its slow calls may still be open.
+const RECOVERY_TIME: i64 = 15;
+/// How long a replica may need during an incident to read the revocations from the start.
+const SLOW_START_TIME: i64 = 40;
 
 /// Three-valued logic. `Maybe` means that the manual allows both outcomes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -115,6 +121,11 @@ pub(super) struct Model {
     revocations: Vec<Revocation>,
     sightings: Vec<Sighting>,
     outages: BTreeMap<Replica, Outage>,
+    /// Slow calls to etcd, or a stuck watch cache.
+    incidents: BTreeMap<Replica, Outage>,
+    restarted_at: BTreeMap<Replica, i64>,
+    /// Deleted revocations, each with the time of its deletion.
+    deleted: Vec<(i64, Revocation)>,
     /// The revocations that each replica had when it was last cut off, and that still exist.
     cached: BTreeMap<Replica, Vec<Revocation>>,
 }
@@ -141,10 +152,41 @@ impl Model {
         if self.is_connected(replica) {
             return self.is_revoked(session, replica.0, credential);
         }
+        if self.is_only_delayed(replica) {
+            return self.enforces_with_delay(session, replica.0, credential);
+        }
 
         let cached = self.cached.get(&replica).into_iter().flatten();
         let in_effect = cached.filter(|revocation| self.now < revocation.expires_at);
         self.is_revoked_by(in_effect, session, credential) | Maybe
+    }
+
+    /// *A slow or stale API server*: a revocation applies within the bound, and nobody else is
+    /// refused. Its accounts and its deletion can be late too.
+    fn enforces_with_delay(
+        &self,
+        session: &Session,
+        cluster: ClusterName,
+        credential: Option<usize>,
+    ) -> Truth {
+        let overdue: Vec<_> = self
+            .revocations_in(cluster)
+            .filter(|revocation| self.is_past(revocation.created_at + MAX_DELAY) == Yes)
+            .map(|revocation| Revocation {
+                accounts: Accounts::default(),
+                ..revocation.clone()
+            })
+            .collect();
+        let just_deleted = self
+            .deleted
+            .iter()
+            .filter(|(time, _)| self.is_past(time + MAX_DELAY) != Yes)
+            .map(|(_, revocation)| revocation)
+            .filter(|revocation| revocation.cluster == cluster);
+        let possible = self.revocations_in(cluster).chain(just_deleted);
+
+        self.is_revoked_by(overdue.iter(), session, credential)
+            | self.is_revoked_by(possible, session, credential) & Maybe
     }
 
     /// Whether the gateway has closed a stream. *How long access lasts*, and *Enforcement*.
@@ -156,12 +198,18 @@ impl Model {
         } = stream;
         let is_revoked = self.is_revoked(&credential.session, replica.0, Some(credential.id));
         let is_denied = match self.outages.get(replica) {
+            Some(Outage::Since(start)) if self.had_incident(*replica, start - RECOVERY_TIME) => {
+                Maybe | self.is_past(start + 31)
+            }
             // The replica last read the revocations a few seconds before the outage.
             Some(Outage::Since(start)) => {
                 is_revoked & Maybe | self.is_past_some_time(start + 20, start + 31)
             }
-            _ if !self.is_connected(*replica) => Maybe,
-            _ => is_revoked,
+            _ if self.is_connected(*replica) => is_revoked,
+            _ if self.is_only_delayed(*replica) => {
+                self.enforces_with_delay(&credential.session, replica.0, Some(credential.id))
+            }
+            _ => Maybe,
         };
         let is_unrenewed = Truth::from(replica.0 == ClusterName::North)
             & self.is_past(stream.renewed_until + RENEWAL_GRACE);
@@ -239,12 +287,31 @@ impl Model {
         matches!(self.outages.get(&replica), Some(Outage::Since(_)))
     }
 
+    /// Whether the replica receives every change at once.
     pub(super) fn is_connected(&self, replica: Replica) -> bool {
-        match self.outages.get(&replica) {
-            Some(Outage::Since(_)) => false,
-            Some(Outage::EndedAt(end)) => self.now >= end + 2,
-            None => true,
-        }
+        let is_recovering = self.had_incident(replica, self.now - RECOVERY_TIME);
+        !is_recovering && !lasted_beyond(self.outages.get(&replica), self.now - 2)
+    }
+
+    /// Whether an incident is the replica's only problem, so that it must keep serving.
+    fn is_only_delayed(&self, replica: Replica) -> bool {
+        let since = self.now - SLOW_START_TIME;
+        let is_starting = self.restarted_at.get(&replica) > Some(&since);
+        !is_starting && !lasted_beyond(self.outages.get(&replica), since)
+    }
+
+    pub(super) fn has_incident(&self, replica: Replica) -> bool {
+        self.had_incident(replica, self.now)
+    }
+
+    fn had_incident(&self, replica: Replica, since: i64) -> bool {
+        lasted_beyond(self.incidents.get(&replica), since)
+    }
+
+    /// Whether statuses are written in time for `revoke`, if they are written at all.
+    fn is_prompt(&self, cluster: ClusterName) -> bool {
+        let is_late = |replica| self.had_incident(replica, self.now - RECOVERY_TIME);
+        !cluster.replicas().into_iter().any(is_late)
     }
 
     /// Whether the operator's requests get through a cluster's gateway.
@@ -373,6 +440,9 @@ impl Model {
         let mut clusters = command.clusters.clone();
         clusters.retain(|cluster| self.is_reachable(*cluster));
         let mut fails = Truth::from(clusters != command.clusters);
+        if !clusters.iter().all(|cluster| self.is_prompt(*cluster)) {
+            fails = fails | Maybe;
+        }
         let mut accounts = vec![Accounts::default(); clusters.len()];
         let mut reported = command.accounts;
         if let (Revoked::Name(name), true) = (command.target, command.is_block) {
@@ -396,8 +466,9 @@ impl Model {
                             & !found[index]
                             & if may_be_covered { Maybe } else { Yes };
                     let is_confirmed = has_succeeded && !may_be_covered && self.is_healthy(cluster);
-                    found[index] =
-                        found[index] | reported[index] & (!is_skipped | is_confirmed.into());
+                    let is_spread = Truth::from(self.is_prompt(cluster)) | Maybe;
+                    found[index] = found[index]
+                        | reported[index] & (!is_skipped | is_confirmed.into()) & is_spread;
                 }
             }
         }
@@ -415,18 +486,31 @@ impl Model {
     }
 
     pub(super) fn unrevoke(&mut self, target: Revoked, cluster: ClusterName) {
-        for revocations in self.cached.values_mut().chain([&mut self.revocations]) {
-            revocations
-                .retain(|revocation| (revocation.cluster, revocation.target) != (cluster, target));
+        let is_match = |it: &Revocation| (it.cluster, it.target) == (cluster, target);
+        for revocations in self.cached.values_mut() {
+            revocations.retain(|revocation| !is_match(revocation));
         }
+
+        let deleted = self.revocations.extract_if(.., |it| is_match(it));
+        self.deleted
+            .extend(deleted.map(|revocation| (self.now, revocation)));
     }
 
     /// A replica that restarts forgets everything. *Verdicts.*
     pub(super) fn restart(&mut self, replica: Replica) {
         self.cached.remove(&replica);
+        self.restarted_at.insert(replica, self.now);
         for sighting in &mut self.sightings {
             sighting.is_remembered &= sighting.replica != replica;
         }
+    }
+
+    pub(super) fn start_incident(&mut self, replica: Replica) {
+        self.incidents.insert(replica, Outage::Since(self.now));
+    }
+
+    pub(super) fn end_incident(&mut self, replica: Replica) {
+        self.incidents.insert(replica, Outage::EndedAt(self.now));
     }
 
     pub(super) fn set_cut_off(&mut self, replica: Replica, is_cut_off: bool) {
@@ -480,6 +564,14 @@ impl Stream {
         } else if old.user == new.user && old.issued_at < new.issued_at {
             self.has_lost_permissions |= is_same_session || old.name == new.name;
         }
+    }
+}
+
+fn lasted_beyond(outage: Option<&Outage>, time: i64) -> bool {
+    match outage {
+        Some(Outage::Since(_)) => true,
+        Some(Outage::EndedAt(end)) => *end > time,
+        None => false,
     }
 }
 

@@ -6,7 +6,7 @@ use super::event::Event::{self, *};
 use super::event::Selection::*;
 use super::event::Target::*;
 use super::event::User::*;
-use super::event::{Machine, Replica};
+use super::event::{Incident, Machine, Replica};
 use super::generator::{LONG, SHORT};
 
 const LAPTOP: Machine = Machine(Ann, Laptop);
@@ -126,5 +126,35 @@ fn exact_block_fails_if_it_skips_an_account() {
         Rename(Ann, "idp:zoe"),
         LogIn(DESKTOP, SOUTH),
         BlockExact(Name("idp:ann"), Everywhere, LONG),
+    ]);
+}
+
+#[test]
+fn users_stay_in_while_etcd_is_slow() {
+    let incident = Incident {
+        etcd_delay: 10,
+        reorders_lists: true,
+        ..Incident::default()
+    };
+    replay(&[
+        LogIn(LAPTOP, NORTH),
+        OpenWatch(LAPTOP, NORTH),
+        StartIncident(NORTH, incident),
+        Wait(40),
+    ]);
+}
+
+#[test]
+fn block_applies_while_lists_bypass_a_stuck_watch_cache() {
+    let incident = Incident {
+        is_cache_stuck: true,
+        has_old_etcd: true,
+        ..Incident::default()
+    };
+    replay(&[
+        LogIn(LAPTOP, NORTH),
+        StartIncident(NORTH, incident),
+        Block(Name("idp:ann"), Only(North), LONG),
+        Wait(40),
     ]);
 }

@@ -29,7 +29,7 @@ use tokio::task::{JoinSet, yield_now};
 use tokio::time::{Instant, sleep};
 use tower::ServiceExt as _;
 
-use super::event::{ClusterName, Replica, User};
+use super::event::{ClusterName, Incident, Replica, User};
 use super::model::{Claims, Command};
 use crate::app::App;
 use crate::clock::Clock;
@@ -47,6 +47,8 @@ use crate::telemetry::audit::{AuditLog, Sink};
 
 /// How long replicas need to confirm their revocations after the clock has jumped, in seconds.
 const RESYNC_TIME: i64 = 5;
+/// The same once there has been an incident, during which a list can take over 20 seconds.
+const SLOW_RESYNC_TIME: i64 = 45;
 
 /// All histories share the configurations and the audit log's thread, which are slow to create.
 static CONFIGS: LazyLock<[Arc<ActiveConfig>; 2]> = LazyLock::new(|| {
@@ -74,6 +76,7 @@ pub(super) struct World {
     clock: Clock,
     /// The seconds that the clock has jumped.
     skipped: Arc<AtomicI64>,
+    resync_time: i64,
     api_servers: [FakeApiServer; 2],
     replicas: BTreeMap<Replica, Process>,
     revocation_count: usize,
@@ -210,6 +213,7 @@ impl World {
             replicas: replicas.collect(),
             clock,
             skipped,
+            resync_time: RESYNC_TIME,
             api_servers,
             revocation_count: 0,
             refusals: RefCell::default(),
@@ -224,15 +228,15 @@ impl World {
     /// only have confirmed their revocations.
     pub(super) async fn wait(&mut self, seconds: i64) {
         let run_for = |seconds: i64| sleep(Duration::from_secs(seconds.unsigned_abs()));
-        if seconds <= RESYNC_TIME {
+        if seconds <= self.resync_time {
             return run_for(seconds).await;
         }
         for process in self.replicas.values_mut() {
             process.reauthorization_task.shutdown().await;
         }
         self.skipped
-            .fetch_add(seconds - RESYNC_TIME, Ordering::Relaxed);
-        run_for(RESYNC_TIME).await;
+            .fetch_add(seconds - self.resync_time, Ordering::Relaxed);
+        run_for(self.resync_time).await;
         self.replicas
             .values_mut()
             .for_each(Process::start_reauthorization);
@@ -246,6 +250,11 @@ impl World {
 
     pub(super) fn set_cut_off(&self, replica: Replica, is_cut_off: bool) {
         self.replicas[&replica].link.set_cut_off(is_cut_off);
+    }
+
+    pub(super) fn set_incident(&mut self, replica: Replica, incident: Incident) {
+        self.resync_time = SLOW_RESYNC_TIME;
+        self.replicas[&replica].link.set_incident(incident);
     }
 }
 
