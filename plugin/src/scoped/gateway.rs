@@ -7,7 +7,7 @@ use gatepass_api::CertificateResponse;
 use gatepass_client::auth::context::{AuthContext, TrustedContext};
 use gatepass_client::auth::exchange::{self, Scope};
 use gatepass_client::auth::login::{self, PinnedSession};
-use gatepass_client::auth::logout::revoke_at;
+use gatepass_client::auth::logout::{LOGOUT_TIMEOUT, revoke_at};
 use gatepass_client::auth::streams::HeldLease;
 use gatepass_client::config::settings::{Settings, TokenSource};
 use gatepass_client::error::{CommandError, Error};
@@ -171,7 +171,7 @@ impl Gateway<'_> {
 
     /// Timeout for the cleanup request that a command sends to the issuer before it exits.
     pub fn cleanup_timeout(&self) -> Duration {
-        Duration::from_secs(10) + ssh_agent::extra_timeout(self.context.settings)
+        LOGOUT_TIMEOUT + ssh_agent::extra_timeout(self.context.settings)
     }
 
     /// Revokes a scoped credential, so that copies of it stop working. `session_id` is the

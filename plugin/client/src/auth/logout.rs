@@ -1,5 +1,7 @@
 //! Ends a session, or one of its scoped credentials, at an issuer.
 
+use std::time::Duration;
+
 use gatepass_api::LogoutRequest;
 
 use crate::config::settings::IssuerUrl;
@@ -10,6 +12,10 @@ use crate::issuer::{IssuerClient, IssuerRequest};
 use crate::os::clock::Clock;
 use crate::session::Session;
 use crate::ssh_agent::SshAgent;
+
+/// How long to wait for [`revoke_at`]. The issuer's write can take ten seconds and still succeed, as
+/// beside an admission webhook that does not respond and fails open.
+pub const LOGOUT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Revokes the session at one issuer. If `scoped_session_id` is set, revokes only the scoped
 /// credential with that session ID.

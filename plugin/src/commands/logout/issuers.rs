@@ -1,10 +1,8 @@
 //! Revokes a session at the issuers where it was used.
 
-use std::time::Duration;
-
 use gatepass_api::revocation::is_session_id;
 use gatepass_client::auth::credential::Credential;
-use gatepass_client::auth::logout::revoke_at;
+use gatepass_client::auth::logout::{LOGOUT_TIMEOUT, revoke_at};
 use gatepass_client::config::trusted_issuers::TrustedIssuer;
 use gatepass_client::error::{Error, with_hint};
 use gatepass_client::http::Route;
@@ -19,9 +17,6 @@ use tokio::time::timeout;
 use super::LogoutContext;
 use crate::kubernetes::context::Contexts;
 use crate::parallel::for_each_cluster;
-
-/// Timeout for each issuer request. Issuers are called in parallel.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Revokes the session, and the earlier sessions that it replaced, at each issuer where they were
 /// used. Issuers are called in parallel, so that an unresponsive issuer does not delay the others.
@@ -38,7 +33,7 @@ pub(super) async fn revoke_everywhere(
         locks: ctx.locks.clone(),
         ui: ctx.ui,
     };
-    let request_timeout = REQUEST_TIMEOUT + extra_timeout(ctx.settings);
+    let request_timeout = LOGOUT_TIMEOUT + extra_timeout(ctx.settings);
 
     let revoke_by = async |usage: &SessionUse<'_>, route: Option<&Route>| {
         let mut outcome = Ok(());

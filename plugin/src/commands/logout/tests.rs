@@ -350,11 +350,11 @@ fn unresponsive_issuers_time_out_in_parallel() {
         );
     }
     let (result, output) =
-        home.logout_during(time_out_requests(&unresponsive, Duration::from_secs(10)));
+        home.logout_during(time_out_requests(&unresponsive, Duration::from_secs(15)));
     assert!(output.contains("logged out of"), "{output}");
     let text = result.unwrap_err().to_string();
     assert_eq!(
-        text.matches("did not respond within 10 s; ").count(),
+        text.matches("did not respond within 15 s; ").count(),
         2,
         "{text}"
     );
