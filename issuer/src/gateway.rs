@@ -222,7 +222,10 @@ impl Gateway {
         let now = (self.app.clock)();
         let (connection, RemoteAddr(remote)) = peer(&head.extensions)?;
 
-        let credential = source.credential(&head.headers, &connection, &cluster, now)?;
+        let mut credential = source.credential(&head.headers, &connection, &cluster, now)?;
+        if headers::has_impersonation(&head.headers) {
+            credential = credential.for_impersonation();
+        }
         if connection.take_credential_change() {
             self.app.store.record_credential(&credential, &cluster);
         }

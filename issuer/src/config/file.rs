@@ -378,6 +378,7 @@ pub struct Revocation {
 pub enum Mode {
     /// Keep using the last known revocations. The gateway still fails closed: it rejects new
     /// requests after 10 seconds if its watch is disconnected, and all requests after 30 seconds.
+    /// Only break-glass keeps working.
     #[default]
     BestEffort,
     /// Stop issuing certificates, and fail gateway and authorization webhook requests, when the

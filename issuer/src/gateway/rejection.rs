@@ -41,9 +41,7 @@ impl From<AccessDenied> for Rejection {
         );
 
         let rejection = match denied {
-            AccessDenied::RevocationsUnknown(_) => {
-                Self::unavailable(&denied.to_string()).retryable()
-            }
+            AccessDenied::RevocationsUnknown(_) => Self::revocations_unknown(&denied),
             // client-go reruns the plugin only after a 401.
             AccessDenied::Revoked {
                 is_replaceable: true,
@@ -169,6 +167,15 @@ impl Rejection {
         )
     }
 
+    fn revocations_unknown(denied: &AccessDenied) -> Self {
+        let mut rejection = Self::unavailable(&denied.to_string()).retryable();
+        rejection.message.push_str(
+            ". To repair the cluster, use break-glass without --as, or an administrator's \
+             kubeconfig: docs/troubleshooting.md#the-cluster-is-sick",
+        );
+        rejection
+    }
+
     pub(super) fn unavailable(detail: &str) -> Self {
         let detail = format!("{detail}; contact your platform team");
         Self::new(
@@ -226,10 +233,16 @@ impl Rejection {
         response
     }
 
-    /// Repeats the message of a 401 in a `Warning` header. During discovery, client-go replaces the
-    /// message with its own, but kubectl still prints warnings with code 299.
+    /// Repeats the message in a `Warning` header if client-go replaces it with its own during
+    /// discovery. kubectl still prints warnings with code 299, unless it retries the request.
     fn warning(&self) -> Option<HeaderValue> {
-        if self.status != StatusCode::UNAUTHORIZED {
+        let is_message_replaced = matches!(
+            self.status,
+            StatusCode::UNAUTHORIZED
+                | StatusCode::TOO_MANY_REQUESTS
+                | StatusCode::SERVICE_UNAVAILABLE
+        );
+        if !is_message_replaced {
             return None;
         }
         let escaped = self.message.replace('\\', r"\\").replace('"', r#"\""#);

@@ -150,7 +150,7 @@ async fn check_with_kubectl(context: &str) -> Result<Binding, Obstacle> {
             BIND_GROUP,
         )),
         Err(error) => match error.failure() {
-            // The cluster would not serve an emergency session either.
+            // The cluster would probably not serve an emergency session either.
             Failure::Unavailable | Failure::Timeout => Err(unavailable(&error)),
             Failure::Forbidden => Ok(Binding::NotChecked(
                 "you may not read bindings and roles".into(),
@@ -172,7 +172,8 @@ fn says_revocations_are_stale(message: &str) -> bool {
 fn unavailable(error: &dyn std::error::Error) -> Obstacle {
     Obstacle::new(
         format!("the cluster does not serve requests: {error}"),
-        "check the API server and any gateway in front of it",
+        "check the API server and any gateway in front of it. An emergency session may still work \
+         if the gateway only cannot read revocations: docs/troubleshooting.md#the-cluster-is-sick",
     )
 }
 

@@ -2,6 +2,7 @@
 //! repeatedly while a request is open.
 
 use std::collections::HashSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use gatepass_api::gateway::MESSAGE_PREFIX;
@@ -13,13 +14,13 @@ use crate::policy::revocation::{Denial, LoginSession, Principal, RevocationCache
 use crate::timestamp::Timestamp;
 
 /// Maximum age of the revocation cache. If the cache is older, the gateway closes open requests and
-/// rejects new ones.
+/// rejects new ones, except those of an emergency session.
 const MAX_CACHE_AGE: Duration = Duration::from_secs(30);
 
 /// Why an authenticated user's request is rejected or closed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AccessDenied {
-    #[error("the issuer cannot read revocations, so it rejects all requests: {0}")]
+    #[error("the issuer cannot read revocations, so it rejects this request: {0}")]
     RevocationsUnknown(&'static str),
     /// `is_replaceable` is true if the plugin could obtain an unrevoked credential, after a new
     /// login if necessary.
@@ -110,7 +111,9 @@ impl Cluster {
         // While the watch is disconnected, a revocation could be missing from the cache: an API
         // server that has just started may store revocations and serve users before it can list
         // revocations.
-        if let Some(reason) = revocations.disconnect_reason(now) {
+        if let Some(reason) = revocations.disconnect_reason(now)
+            && credential.needs_fresh_revocations()
+        {
             return Err(AccessDenied::RevocationsUnknown(reason));
         }
 
@@ -129,17 +132,24 @@ impl Cluster {
         revocations: &RevocationCache,
         now: Timestamp,
     ) -> Result<(), AccessDenied> {
-        let stale = AccessDenied::RevocationsUnknown("no recent updates from the API server");
+        let stale = || {
+            let reason = revocations.disconnect_reason(now);
+            AccessDenied::RevocationsUnknown(
+                reason.unwrap_or("no recent updates from the API server"),
+            )
+        };
 
         // Check the cache's age here, because with `revocation.mode: best-effort`, `query` would
         // use a stale cache indefinitely.
-        if revocations.age(now).is_none_or(|age| age > MAX_CACHE_AGE) {
-            return Err(stale);
+        let is_too_old = revocations.age(now).is_none_or(|age| age > MAX_CACHE_AGE);
+        if is_too_old && credential.needs_fresh_revocations() {
+            return Err(stale());
         }
 
+        // This also refuses an emergency session: before the first read, and in strict mode.
         match revocations.query(now, |view| credential.check_revocations(view, now)) {
             Ok(decision) => decision?,
-            Err(_) => return Err(stale),
+            Err(_) => return Err(stale()),
         }
 
         match &credential.origin {
@@ -197,6 +207,27 @@ impl GatewayCredential {
     /// A revocation of any of these credential IDs applies.
     pub fn ids(&self) -> impl Iterator<Item = &String> {
         std::iter::once(&self.credential_id).chain(&self.alternate_id)
+    }
+
+    /// Returns the credential for a request that uses `--as`, with which an emergency session needs
+    /// fresh revocations like any other credential.
+    pub fn for_impersonation(self: Arc<Self>) -> Arc<Self> {
+        match &self.origin {
+            Origin::Login(_) => self,
+            Origin::Emergency(session) => Arc::new(Self {
+                origin: Origin::Emergency(session.for_impersonation()),
+                ..Self::clone(&self)
+            }),
+        }
+    }
+
+    /// An emergency session must be able to repair whatever keeps the issuer from reading
+    /// revocations, so only the revocations that the replica already knows apply to it.
+    fn needs_fresh_revocations(&self) -> bool {
+        match &self.origin {
+            Origin::Login(_) => true,
+            Origin::Emergency(session) => session.is_impersonating,
+        }
     }
 
     pub(crate) fn check_revocations(

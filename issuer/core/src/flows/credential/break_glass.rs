@@ -24,6 +24,8 @@ pub struct EmergencySession {
     /// The start of the certificate's validity.
     pub not_before: Timestamp,
     not_after: Timestamp,
+    /// Whether the request uses `--as`.
+    pub(super) is_impersonating: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -134,6 +136,7 @@ impl GatewayCredential {
                 kit_hash: kit.hash(),
                 not_before: Timestamp::from_unix(leaf.not_before.unix_timestamp()),
                 not_after: Timestamp::from_unix(not_after.unix_timestamp()),
+                is_impersonating: false,
             }),
             credential_id: credential_id(der),
             alternate_id: Some(id_of_bytes(der)),
@@ -143,6 +146,13 @@ impl GatewayCredential {
 }
 
 impl EmergencySession {
+    pub(super) fn for_impersonation(&self) -> Self {
+        Self {
+            is_impersonating: true,
+            ..*self
+        }
+    }
+
     /// Checks that the session is valid now. The gateway also runs this check on open requests, so
     /// they are closed when the certificate expires or its kit is removed.
     pub(super) fn check(&self, cluster: &Cluster, now: Timestamp) -> Result<(), BreakGlassError> {

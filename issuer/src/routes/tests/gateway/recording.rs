@@ -2,7 +2,6 @@
 //! the API server.
 
 use age::secrecy::ExposeSecret as _;
-use fakes::quorum::Quorum;
 use gatepass_recordings::keys::{Identities, hash};
 
 use super::*;
@@ -71,20 +70,7 @@ impl GatewayFixture {
 
     /// Sends a request with a break-glass certificate.
     async fn exec_with_break_glass(&self, upgrade: (&str, &str)) -> u16 {
-        let (quorum, key) = (
-            Quorum::new(URL, None),
-            rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
-        );
-        let kit = self.issuer.dir.path().join("prod.kit");
-        std::fs::write(&kit, quorum.kit.file_contents()).unwrap();
-        self.issuer
-            .reload(|yaml| format!("{yaml}\nbreakGlass: [{{kit: {}}}]", kit.display()));
-        let pem = quorum
-            .sign(key.public_key_raw(), NOW.add_seconds(3000).to_unix())
-            .pem;
-        let certificate =
-            ClientCertificate::parse(&parse_x509_pem(pem.as_bytes()).unwrap().1.contents);
-        let connection = Connection::new(certificate, None, CancelHandle::default());
+        let connection = self.emergency_connection();
         let request = Request::get(EXEC).header(upgrade.0, upgrade.1);
         self.send_on(request, connection, Body::empty())
             .await

@@ -87,11 +87,31 @@ async fn rejects_requests_while_watch_is_disconnected() {
     assert_eq!(fixture.list_pods(&[]).await.0, 200);
     clock.store(NOW.add_seconds(11).to_unix(), Ordering::Relaxed);
     let (status, body) = fixture.list_pods(&[]).await;
-    let reason = "Gatepass: the issuer cannot read revocations, so it rejects all requests: \
-        connection refused; contact your platform team";
+    let reason = "Gatepass: the issuer cannot read revocations, so it rejects this request: \
+        connection refused; contact your platform team. To repair the cluster, use break-glass \
+        without --as, or an administrator's kubeconfig: docs/troubleshooting.md#the-cluster-is-sick";
     assert_eq!((status, &body["message"]), (503, &json!(reason)));
     // Simulate a reconnect with a slow list call. The cache's timestamp is still old, but the
     // gateway accepts requests again, because the new watch delivers any later revocations.
     app.revocations.mark_synced(NOW);
     assert_eq!(fixture.list_pods(&[]).await.0, 200);
+}
+
+#[tokio::test]
+async fn repeats_the_cause_of_an_outage_in_a_warning() {
+    let fixture = GatewayFixture::new().await;
+    let revocations = &fixture.issuer.app.revocations;
+    revocations.mark_disconnected("the CRD is missing");
+    let now = NOW.add_seconds(11).to_unix();
+    fixture.issuer.clock.store(now, Ordering::Relaxed);
+
+    for path in ["/api", "/openapi/v3"] {
+        let response = fixture.start_request(Request::get(path), &[]).await;
+
+        assert_eq!(response.status(), 503);
+        assert_eq!(response.headers()["retry-after"], "1");
+        let warning = response.headers()["warning"].to_str().unwrap();
+        assert!(warning.starts_with("299 - \"Gatepass: "), "{warning}");
+        assert!(warning.contains("the CRD is missing"), "{warning}");
+    }
 }
