@@ -11,8 +11,8 @@ use crate::timestamp::Timestamp;
 use crate::token::id_token::{Claims, LoginTokenError};
 use crate::token::{binding, csr, id_token, logout_token, proof};
 
-/// Why a request is refused. Unless the HTTP status is 5xx, `Display` becomes the response's
-/// `detail`. It must not contain secrets or echo anything from the request.
+/// Why a request is refused. `Display` becomes the response's `detail`, except for most errors with
+/// a 5xx status. It must not contain secrets or echo anything from the request.
 #[derive(Debug, thiserror::Error)]
 pub enum Refusal {
     #[error(transparent)]
@@ -74,6 +74,13 @@ pub enum Refusal {
     /// while writing to the cluster.
     #[error("{0}")]
     Internal(String),
+    /// The API server's reason, which the client receives. Only requests of authenticated users read
+    /// or write `SudoRequest` objects.
+    #[error(
+        "sudo cannot use the API server to store requests: {0}. To repair the cluster without \
+         sudo, use break-glass or an administrator's kubeconfig"
+    )]
+    SudoStorage(String),
     /// The external signing service failed. `cause` is logged, but is not sent to the client.
     #[error("{service} failed to sign: {cause}")]
     Signer {
@@ -143,7 +150,7 @@ impl Refusal {
             Self::Revoked { .. } => Code::Revoked,
             Self::Stale(_) => Code::RevocationViewStale,
             Self::SessionExpiring => Code::SessionEnded,
-            Self::CaExpired | Self::Internal(_) => Code::Internal,
+            Self::CaExpired | Self::Internal(_) | Self::SudoStorage(_) => Code::Internal,
             Self::Signer { .. } => Code::SignerUnavailable,
             Self::Audit => Code::AuditUnavailable,
         }

@@ -27,9 +27,8 @@ pub(super) struct Problem {
     pub(super) code: Code,
     pub(super) detail: String,
     login_after: Option<Timestamp>,
-    /// The name of the external signer that failed, such as Vault. The response includes this name,
-    /// but not the cause of the failure.
-    failed_signer: Option<&'static str>,
+    /// What the client may learn about a 5xx error.
+    public_cause: Option<String>,
 }
 
 impl Problem {
@@ -38,16 +37,19 @@ impl Problem {
             code,
             detail: detail.to_string(),
             login_after: None,
-            failed_signer: None,
+            public_cause: None,
         }
     }
 
-    /// Returns the message for the client. For a 5xx error, the message omits the details, which
-    /// are in the issuer's log.
+    /// Returns the message for the client. For most 5xx errors, the message omits the details,
+    /// which are in the issuer's log.
     pub(super) fn client_message(&self) -> String {
-        if let Some(service) = self.failed_signer {
-            format!("{service} failed to sign")
-        } else if self.code.status() >= 500 {
+        // The user needs the cause of stale revocations, which the gateway reports too.
+        let hides_detail = self.code.status() >= 500 && self.code != Code::RevocationViewStale;
+
+        if let Some(cause) = &self.public_cause {
+            cause.clone()
+        } else if hides_detail {
             format!("{}; try again later", self.code.title())
         } else {
             self.detail.clone()
@@ -74,8 +76,9 @@ impl From<Refusal> for Problem {
             code: refusal.code(),
             detail: refusal.to_string(),
             login_after: refusal.login_after(),
-            failed_signer: match refusal {
-                Refusal::Signer { service, .. } => Some(service),
+            public_cause: match refusal {
+                Refusal::Signer { service, .. } => Some(format!("{service} failed to sign")),
+                Refusal::SudoStorage(_) => Some(refusal.to_string()),
                 _ => None,
             },
         }

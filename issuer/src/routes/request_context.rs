@@ -187,7 +187,12 @@ impl RequestContext {
             _ => audit_context.display_name.clone(),
         };
 
-        let problem = Problem::from(refusal);
+        let mut problem = Problem::from(refusal);
+        if problem.code == Code::RevocationViewStale
+            && let Some(cause) = app.revocations.disconnect_reason((app.clock)())
+        {
+            problem.detail = format!("{}, because {cause}", problem.detail);
+        }
         let code = &problem.code;
         let detail = &problem.detail;
 

@@ -75,9 +75,9 @@ impl IssuerRefusal {
         let meaning = hints::for_code(code).0;
         let detail = Escaped(&self.problem.detail).to_string();
 
-        let is_internal = code.status() >= 500 && *code != Code::SignerUnavailable;
-        if is_internal || *code == Code::SessionEnded {
-            // For these codes the detail adds nothing.
+        // An issuer that withholds the cause of a failure repeats the title instead.
+        let is_withheld = code.status() >= 500 && detail.starts_with(&self.problem.title);
+        if is_withheld || *code == Code::SessionEnded {
             meaning.into()
         } else if detail.starts_with(meaning) {
             detail

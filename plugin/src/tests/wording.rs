@@ -110,6 +110,19 @@ fn issuer_error_codes() {
 }
 
 #[test]
+fn omits_a_detail_that_only_repeats_the_title() {
+    let IssuerError::Refused(mut refusal) = refusal(&Code::Internal, None) else {
+        unreachable!()
+    };
+    refusal.problem.detail = format!("{}; try again later", Code::Internal.title());
+
+    assert_eq!(
+        IssuerError::Refused(refusal).login_reason(),
+        "the issuer is temporarily unable to issue credentials"
+    );
+}
+
+#[test]
 fn issuer_failures() {
     let errors = [
         IssuerError::Outage(url(), 502),

@@ -88,7 +88,8 @@ pub enum Error {
     #[error(
         "the cluster cannot store sudo requests ({0}). Ask your platform team to run `kubectl \
          apply --server-side --force-conflicts -f deploy/chart/crds` and `helm upgrade`, or, \
-         without Helm, `gatepass-issuer init --gateway`"
+         without Helm, `gatepass-issuer init --gateway`. To repair the cluster without sudo, use \
+         break-glass or an administrator's kubeconfig"
     )]
     NotInstalled(String),
 }

@@ -5,6 +5,7 @@ use std::future::ready;
 
 use futures_util::{Stream, TryStreamExt as _};
 use gatepass_core::cluster::Cluster;
+use gatepass_core::encoding::escape::sanitize;
 use gatepass_core::policy::sudo::{Error, REQUEST_RETENTION, RoleRequest, is_request_id};
 use gatepass_core::policy::user::UserSession;
 use gatepass_core::refusal::Refusal;
@@ -25,6 +26,9 @@ const REQUESTER_LABEL: &str = "gatepass.dev/asker";
 /// How long a call waits for a change, in seconds. It must be shorter than the connection's read
 /// timeout.
 const WATCH_TIMEOUT: u32 = 3;
+/// Maximum length of the API server's reason in a refusal, in bytes. An admission webhook or a proxy
+/// can send any text.
+const MAX_REASON_LEN: usize = 1024;
 
 pub(crate) struct SudoRequests(ResourceClient);
 
@@ -183,13 +187,11 @@ fn ignore_missing(error: kube::Error) -> Result<(), kube::Error> {
 }
 
 fn to_refusal(error: kube::Error) -> Refusal {
+    let reason = sanitize(error_message(&error).trim(), MAX_REASON_LEN).into_owned();
     if is_missing(&error) {
-        Error::NotInstalled(error_message(&error).trim().to_owned()).into()
+        Error::NotInstalled(reason).into()
     } else {
-        Refusal::Internal(format!(
-            "failed to access sudo requests: {}",
-            error_message(&error)
-        ))
+        Refusal::SudoStorage(reason)
     }
 }
 

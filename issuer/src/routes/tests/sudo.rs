@@ -686,6 +686,32 @@ async fn limits_stored_requests_per_user() {
 }
 
 #[tokio::test]
+async fn failed_write_gives_the_api_servers_reason_and_another_way_in() {
+    for (api_status, status, code) in [
+        (500, 500, "internal"),
+        (400, 500, "internal"),
+        (403, 403, "not_permitted"),
+    ] {
+        let issuer = issuer();
+        // The issuer lists the user's requests before it creates one.
+        issuer.api_server.state().after_request = Some(Arc::new(move |state, _| {
+            state.failures.insert("sudorequests", api_status);
+        }));
+
+        let response = test_user(&issuer, "alice", &["dev"])
+            .send_action(&role_request(json!({"role": "lax"})))
+            .await;
+
+        response.assert_refused(status, code);
+        let detail = response.body["detail"].as_str().unwrap();
+        assert!(detail.contains("the request failed"), "{detail}");
+        assert!(detail.contains("break-glass"), "{detail}");
+        let requests = issuer.api_server.take_requests();
+        assert_eq!(requests.last().unwrap(), "POST sudorequests");
+    }
+}
+
+#[tokio::test]
 async fn accepts_omitted_role_and_reason_of_maximum_length() {
     let issuer = issuer();
     let role_request = role_request(json!({"role": null, "reason": "x".repeat(500)}));

@@ -41,6 +41,7 @@ pub fn login_command(issuer: &str, profile: &str) -> String {
 /// Returns an error code's explanation and the suggested next step.
 pub(crate) fn for_code(code: &Code) -> (&'static str, &'static str) {
     const NOT_UNDERSTOOD: &str = "the issuer does not understand this plugin's request";
+    const CANNOT_ISSUE: &str = "the issuer is temporarily unable to issue credentials";
     const CONTACT_PLATFORM_TEAM: &str = "send this message to your platform team";
     const UPDATE: &str =
         "update kubectl-gatepass; if that does not help, send this message to your platform team";
@@ -132,10 +133,12 @@ pub(crate) fn for_code(code: &Code) -> (&'static str, &'static str) {
         Code::Internal
         | Code::SignerUnavailable
         | Code::AuditUnavailable
-        | Code::IdpUnavailable
-        | Code::RevocationViewStale => (
-            "the issuer is temporarily unable to issue credentials",
-            RETRY_LATER,
+        | Code::IdpUnavailable => (CANNOT_ISSUE, RETRY_LATER),
+        Code::RevocationViewStale => (
+            CANNOT_ISSUE,
+            "try again in a minute; if that does not help, send this message to your platform \
+             team, who can use an administrator's kubeconfig: \
+             docs/troubleshooting.md#the-cluster-is-sick",
         ),
         // `Code` is non-exhaustive: a newer issuer may send unknown codes. The full error message
         // includes the code.

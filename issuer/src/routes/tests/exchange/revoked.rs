@@ -155,3 +155,18 @@ async fn stale_cache_prevents_issuance_only_in_strict_mode() {
         .await
         .assert_refused(503, "revocation_view_stale");
 }
+
+#[tokio::test]
+async fn refusal_says_why_the_cache_is_stale() {
+    let issuer = TestIssuer::configured(|yaml| yaml.replace("mode: best-effort", "mode: strict"));
+    let revocations = &issuer.app.revocations;
+    revocations.mark_disconnected("the CRD is missing");
+    let now = NOW.add_seconds(11).to_unix();
+    issuer.clock.store(now, Ordering::Relaxed);
+
+    let response = issuer.exchange(&ExchangeRequest::new()).await;
+
+    response.assert_refused(503, "revocation_view_stale");
+    let detail = response.body["detail"].as_str().unwrap();
+    assert!(detail.ends_with("because the CRD is missing"), "{detail}");
+}
