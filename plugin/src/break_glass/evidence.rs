@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use gatepass_api::{Code, Problem, path};
 use gatepass_break_glass::event::Event;
-use gatepass_client::http::{Connector, HttpError, Request};
+use gatepass_client::http::{Connector, HttpError, Request, RequestBuilder};
 use gatepass_client::text::escape::Escaped;
 use reqwest::StatusCode;
 use reqwest::header::CONTENT_TYPE;
@@ -21,6 +21,10 @@ use super::route::{Obstacle, ProbedRoute};
 
 const RULES_REVIEW_PATH: &str = "/apis/authorization.k8s.io/v1/selfsubjectrulesreviews";
 const ACCESS_REVIEW_PATH: &str = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
+/// The API server responds from its cache, without etcd. No object can have this name, so the list
+/// is empty.
+const WEBHOOKS_PATH: &str = "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations\
+    ?resourceVersion=0&fieldSelector=metadata.name%3D-";
 const MAX_CONCURRENT_REVIEWS: usize = 8;
 
 /// The session is already usable, but the user is waiting for the prompt. In direct mode, an
@@ -34,6 +38,14 @@ pub struct Evidence<'a> {
     pub event: Event,
     pub certificate: &'a str,
     pub key: &'a str,
+}
+
+/// How a session has shown that it has access.
+#[derive(Debug)]
+pub enum Access {
+    Reviewed,
+    /// The session may read the admission webhooks, but an access review failed with this error.
+    WithoutReview(RequestError),
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -51,12 +63,24 @@ pub enum RequestError {
          the namespace default, except those of every user"
     )]
     NoPermissions,
+    #[error("the session is not an administrator's, and its permissions cannot be checked: {0}")]
+    UnknownPermissions(Box<Self>),
+}
+
+impl RequestError {
+    fn is_forbidden(&self) -> bool {
+        matches!(self, Self::Refused { status, .. } if *status == StatusCode::FORBIDDEN)
+    }
 }
 
 impl From<RequestError> for Obstacle {
     fn from(error: RequestError) -> Self {
         let remedy = match error {
             RequestError::NoPermissions => BIND_GROUP,
+            RequestError::UnknownPermissions(_) => {
+                "try your command anyway. If it is forbidden, use an administrator's kubeconfig: \
+                 docs/troubleshooting.md#the-cluster-is-sick"
+            }
             _ => {
                 "check the API server and any gateway in front of it; the session works once they \
                  recover"
@@ -82,14 +106,19 @@ impl Evidence<'_> {
         &self,
         route: &ProbedRoute,
         namespace: Option<&str>,
-    ) -> Result<(), RequestError> {
+    ) -> Result<Access, RequestError> {
         let connection = self.connect(route)?;
         for namespace in namespace
             .into_iter()
             .chain([permissions::DEFAULT_NAMESPACE])
         {
-            if connection.has_permissions(namespace).await? {
-                return Ok(());
+            match connection.has_permissions(namespace).await {
+                Ok(true) => return Ok(Access::Reviewed),
+                Ok(false) => {}
+                Err(RequestError::Unreachable(error)) if error.was_not_sent() => {
+                    return Err(error.into());
+                }
+                Err(error) => return connection.check_without_review(error).await,
             }
         }
         Err(RequestError::NoPermissions)
@@ -130,6 +159,26 @@ impl Connection {
             .await
     }
 
+    /// Access reviews pass through admission, so a broken webhook fails them. Reads do not, and only
+    /// a privileged role may read the webhooks' configurations.
+    async fn check_without_review(
+        &self,
+        review_error: RequestError,
+    ) -> Result<Access, RequestError> {
+        // A revoked session gets a 403 for both requests, and the error then says why.
+        let is_review_forbidden = review_error.is_forbidden();
+
+        match self.send(Request::get(WEBHOOKS_PATH), &[]).await {
+            Ok(list) if list["kind"] == "ValidatingWebhookConfigurationList" => {
+                Ok(Access::WithoutReview(review_error))
+            }
+            Err(error) if error.is_forbidden() && !is_review_forbidden => {
+                Err(RequestError::UnknownPermissions(Box::new(review_error)))
+            }
+            Ok(_) | Err(_) => Err(review_error),
+        }
+    }
+
     async fn review(&self, action: Value) -> Result<Value, RequestError> {
         let review = json!({"spec": {"resourceAttributes": action}});
         self.post(ACCESS_REVIEW_PATH, &review).await
@@ -138,7 +187,11 @@ impl Connection {
     async fn post(&self, path: &str, body: &impl Serialize) -> Result<Value, RequestError> {
         let body = serde_json::to_vec(body).expect("a request serializes to JSON");
         let request = Request::post(path).header(CONTENT_TYPE, "application/json");
-        let response = tokio::time::timeout(self.timeout, self.client.send(request, &body))
+        self.send(request, &body).await
+    }
+
+    async fn send(&self, request: RequestBuilder, body: &[u8]) -> Result<Value, RequestError> {
+        let response = tokio::time::timeout(self.timeout, self.client.send(request, body))
             .await
             .map_err(|_| RequestError::Timeout)?
             .map_err(HttpError::from)?;

@@ -9,7 +9,7 @@ use gatepass_client::text::escape::{Escaped, argument};
 use super::BreakGlassContext;
 use super::rbac::BindingCheck;
 use crate::break_glass::error::BreakGlassError;
-use crate::break_glass::evidence::{Evidence, RequestError};
+use crate::break_glass::evidence::{Access, Evidence, RequestError};
 use crate::break_glass::kits::KitStore;
 use crate::break_glass::kubeconfig_entry;
 use crate::break_glass::route::{Acceptance, Obstacle};
@@ -160,18 +160,28 @@ pub(super) fn finish_open(
 /// A missing record is not a failure, because the user still has access.
 fn open_outcome(
     probe: &Acceptance,
-    access: Result<(), RequestError>,
+    access: Result<Access, RequestError>,
     record: Option<Result<(), RequestError>>,
 ) -> RouteOutcome {
-    match (access, record) {
-        (Ok(()), None) => Ok("open".into()),
-        (Ok(()), Some(Ok(()))) => Ok("open; its audit log has the reason and the holders".into()),
-        (Ok(()), Some(Err(error))) => Ok(format!(
-            "open; WARNING: its audit log may lack the reason and the holders: {error}"
-        )),
-        (Err(error @ RequestError::NoPermissions), _) => Err(error.into()),
-        (Err(error), _) => Err(probe.problem().cloned().unwrap_or_else(|| error.into())),
-    }
+    let access = access.map_err(|error| match error {
+        RequestError::NoPermissions | RequestError::UnknownPermissions(_) => error.into(),
+        _ => probe.problem().cloned().unwrap_or_else(|| error.into()),
+    })?;
+
+    let outcome = match record {
+        None => "open".into(),
+        Some(Ok(())) => "open; its audit log has the reason and the holders".into(),
+        Some(Err(error)) => {
+            format!("open; WARNING: its audit log may lack the reason and the holders: {error}")
+        }
+    };
+    Ok(match access {
+        Access::Reviewed => outcome,
+        Access::WithoutReview(error) => format!(
+            "{outcome}\nWARNING: reads work, but `auth whoami` and writes may fail, as an access \
+             review did: {error}"
+        ),
+    })
 }
 
 /// Also turns the outcome of an open route into a failure if kubectl cannot use that route.
@@ -270,18 +280,25 @@ mod tests {
 
     #[test]
     fn only_missing_access_is_a_failure() {
-        let timeout = || Err(RequestError::Timeout);
-        let unrecorded = open_outcome(&Acceptance::Accepts, Ok(()), Some(timeout()));
+        let unrecorded = open_outcome(
+            &Acceptance::Accepts,
+            Ok(Access::Reviewed),
+            Some(Err(RequestError::Timeout)),
+        );
         assert!(unrecorded.unwrap().contains("WARNING"));
 
-        let reason = open_outcome(&Acceptance::Accepts, timeout(), Some(Ok(())))
-            .unwrap_err()
-            .reason;
+        let reason = open_outcome(
+            &Acceptance::Accepts,
+            Err(RequestError::Timeout),
+            Some(Ok(())),
+        )
+        .unwrap_err()
+        .reason;
         assert!(reason.contains("did not respond in time"), "{reason}");
 
         let refused = Acceptance::Refuses(Obstacle::new("down", ""));
         assert!(
-            open_outcome(&refused, Ok(()), Some(Ok(()))).is_ok(),
+            open_outcome(&refused, Ok(Access::Reviewed), Some(Ok(()))).is_ok(),
             "the gateway has recovered"
         );
     }

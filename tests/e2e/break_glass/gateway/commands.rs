@@ -5,7 +5,7 @@ use harness::break_glass::piped_process::PipedProcess;
 use harness::break_glass::quorum::{OPEN_ARGS, Quorum, emergency_sessions, path_arg};
 use harness::net::http::free_port;
 use harness::net::pki::TestCa;
-use harness::system::process::write_atomically;
+use harness::system::process::{combined_output, until, write_atomically};
 use harness::world::World;
 use serde_json::{Value, json};
 
@@ -105,6 +105,51 @@ fn new_kit_works_once_gateway_lists_it() {
     quorum
         .run_ceremony(&["drill"])
         .expect_refused(&["would not grant access: the gateway "]);
+}
+
+#[test]
+fn open_checks_access_beside_a_broken_admission_webhook() {
+    let world = World::behind_gateway_with(&DIRS, "admission", &[]);
+    let cluster = &world.cluster;
+    cluster.bind_break_glass();
+    let quorum = make_kit(&world, &[]);
+    let alice = quorum.participant("alice");
+    world.issuer.trust_kits(&json!([{"kit": quorum.file}]));
+    cluster.apply(&json!({
+        "apiVersion": "admissionregistration.k8s.io/v1",
+        "kind": "ValidatingWebhookConfiguration",
+        "metadata": {"name": "policy"},
+        "webhooks": [{
+            "name": "policy.example.com",
+            "admissionReviewVersions": ["v1"],
+            "sideEffects": "None",
+            "clientConfig": {"service": {"namespace": "default", "name": "missing"}},
+            "rules": [{
+                "apiGroups": ["*"], "apiVersions": ["*"], "resources": ["*"],
+                "operations": ["CREATE"],
+            }],
+        }],
+    }));
+    until("the webhook fails access reviews", || {
+        let review = cluster.admin(&["auth", "can-i", "get", "pods"]);
+        combined_output(&review).contains("policy.example.com")
+    });
+
+    let output = quorum.run_ceremony(&OPEN_ARGS).expect_ok();
+    assert_contains(&unwrap_lines(&output.stderr), "policy.example.com");
+    alice.kubectl_in_emergency_session(&["get", "--raw=/api/v1/secrets"]);
+
+    cluster.admin_ok(&["delete", "clusterrolebinding", "gatepass-break-glass"]);
+    until("the session has lost its permissions", || {
+        let output = alice.machine.kubectl(&["get", "--raw=/api/v1/secrets"]);
+        output.stderr.contains("forbidden")
+    });
+    alice.run(&["close"]).expect_ok();
+    let output = quorum.run_ceremony(&OPEN_ARGS).expect_open_without_access();
+    assert_contains(
+        &unwrap_lines(&output.stderr),
+        "permissions cannot be checked",
+    );
 }
 
 #[test]
