@@ -1,5 +1,6 @@
 //! Tells a user who cannot log in during an outage that this machine has a break-glass kit.
 
+use gatepass_api::Code;
 use gatepass_break_glass::kit::{Kit, Server};
 use gatepass_client::error::Error;
 use gatepass_client::issuer::IssuerError;
@@ -16,9 +17,12 @@ use crate::kubernetes::context::Contexts;
 
 /// Adds the suggestion to the error's hint if the error may indicate an outage.
 pub fn add_to(error: Error, suggest: impl FnOnce() -> Option<String>) -> Error {
-    let Some(suggestion) = is_outage(&error).then(suggest).flatten() else {
+    let Some(mut suggestion) = is_outage(&error).then(suggest).flatten() else {
         return error;
     };
+    if is_issuer_down(&error) {
+        suggestion = while_issuer_is_down(&suggestion);
+    }
 
     let hint = match error.hint() {
         Some(hint) => format!("{hint}\n        {suggestion}"),
@@ -35,6 +39,24 @@ pub fn is_outage(error: &Error) -> bool {
         Error::Oidc(error) => error.kind == ErrorKind::Outage,
         _ => false,
     }
+}
+
+/// Whether the issuer's gateway would not serve an emergency session either. An issuer refuses a
+/// login for stale revocations only in strict mode, or if it has never read them.
+fn is_issuer_down(error: &Error) -> bool {
+    match error {
+        Error::Issuer(IssuerError::Unreachable(..) | IssuerError::Outage(..)) => true,
+        Error::Issuer(error) => error.code() == Some(&Code::RevocationViewStale),
+        _ => false,
+    }
+}
+
+/// The suggestion stays, because an API server may trust the kit.
+pub fn while_issuer_is_down(suggestion: &str) -> String {
+    format!(
+        "{suggestion} (a kit that only the gateway accepts cannot help while the issuer is \
+         unavailable; then use an administrator's kubeconfig for the API server)"
+    )
 }
 
 /// Like [`for_cluster`], for a command that has the kubeconfig instead of a request from kubectl.

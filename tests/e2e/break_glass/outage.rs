@@ -40,6 +40,7 @@ fn ceremony_needs_neither_provider_nor_issuer() {
 #[test]
 fn login_and_doctor_name_the_clusters_kit_in_an_outage() {
     const ADVICE: &str = "if you still cannot log in, run: kubectl gatepass break-glass open";
+    const LIMIT: &str = "a kit that only the gateway accepts cannot help";
     let world = World::new(&DIRS, "advice");
     let [alice, bob] = ["alice", "bob"].map(|name| {
         let machine = world.machine_without_desktop(name);
@@ -54,16 +55,23 @@ fn login_and_doctor_name_the_clusters_kit_in_an_outage() {
 
     let assert_advice = |check: &str| {
         for (machine, has_kit) in [(alice, true), (&bob.machine, false)] {
+            let names_limit = has_kit && check == "issuer";
             let login = machine
                 .gatepass(&["login"])
                 .expect_refused(&["cannot be reached"]);
             assert_eq!(login.stderr.contains(ADVICE), has_kit, "{login:?}");
+            assert_eq!(login.stderr.contains(LIMIT), names_limit, "{login:?}");
             assert!(!login.stderr.contains("gatepass login"), "{login:?}");
 
             let report = machine.gatepass(&["doctor"]).stdout;
             let mut lines = report.lines();
             let failure = lines.find(|line| line.starts_with(&format!("FAILED   {check} ")));
             assert_eq!(failure.expect(check).contains(ADVICE), has_kit, "{report}");
+            assert_eq!(
+                failure.expect(check).contains(LIMIT),
+                names_limit,
+                "{report}"
+            );
         }
     };
 

@@ -20,7 +20,7 @@ use time::Duration;
 
 use super::unused::UnusedIssuers;
 use super::{CHECK_TIMEOUT, CheckResult, CheckStatus, NETWORK_HINT, sessions_by_profile};
-use crate::break_glass::suggestion::is_outage;
+use crate::break_glass::suggestion::{is_outage, while_issuer_is_down};
 use crate::kubernetes::context::Contexts;
 use crate::parallel::for_each_cluster;
 
@@ -291,7 +291,8 @@ async fn check_issuer<'a>(
         })
     };
 
-    let line = run_probe("issuer", url, probe, || suggest(trusted)).await;
+    let suggest = || suggest(trusted).as_deref().map(while_issuer_is_down);
+    let line = run_probe("issuer", url, probe, suggest).await;
     (line, response)
 }
 
