@@ -143,8 +143,12 @@ topologySpreadConstraints: []
 # Entries for the pods' /etc/hosts, such as [{ip: 10.96.0.20, hostnames: [idp.example.com]}]. Use this if the identity provider runs in
 # the cluster, and pods can reach only its Service.
 hostAliases: []
-# The pods' PriorityClass. Defaults to global.priorityClassName.
+# The pods' PriorityClass. Defaults to global.priorityClassName, or to the class that priority.enabled creates.
 priorityClassName: ""
+# Keeps the issuer working in a busy cluster. See docs/helm-chart.md#give-the-issuer-priority.
+priority:
+  # Creates a priority level and FlowSchemas for the issuer's own requests, and a PriorityClass unless priorityClassName names one.
+  enabled: false
 # Labels for all objects, including the pods. They are added to global.commonLabels.
 commonLabels: {}
 # Labels for the pods.

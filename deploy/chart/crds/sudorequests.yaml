@@ -8,6 +8,7 @@ metadata:
   annotations:
     # Deleting this definition would delete all of its objects.
     argocd.argoproj.io/sync-options: Prune=false,Delete=false
+    kustomize.toolkit.fluxcd.io/prune: disabled
 spec:
   group: gatepass.dev
   scope: Cluster

@@ -70,6 +70,15 @@ release's digest. The default digest is not used if the repository or tag is ove
 {{ if ne .Release.Name .Release.Namespace }}{{ .Release.Namespace }}:{{ end }}{{ .Release.Name }}
 {{- end }}
 
+{{/* Like gatepass.global, for kinds whose names cannot have a colon. A namespace has no dot, so the name is unambiguous. */}}
+{{- define "gatepass.priorityName" -}}
+gatepass.{{ .Release.Namespace }}.{{ .Release.Name }}
+{{- end }}
+
+{{- define "gatepass.existingPriorityClass" -}}
+{{ .Values.priorityClassName | default (.Values.global).priorityClassName | default "" }}
+{{- end }}
+
 {{- define "gatepass.tls" -}}
 {{ if .Values.tls.issuerRef }}{{ .Release.Name }}-tls{{ else }}{{ .Values.tls.secret | default "" }}{{ end }}
 {{- end }}

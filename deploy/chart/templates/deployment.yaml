@@ -60,8 +60,12 @@ spec:
         {{- end }}
         seccompProfile:
           type: RuntimeDefault
-      {{- with .Values.priorityClassName | default (.Values.global).priorityClassName }}
+      {{- with include "gatepass.existingPriorityClass" . }}
       priorityClassName: {{ . | quote }}
+      {{- else }}
+      {{- if (.Values.priority).enabled }}
+      priorityClassName: {{ include "gatepass.priorityName" . }}
+      {{- end }}
       {{- end }}
       {{- /* The image exists only for Linux, and AKS and EKS do not taint their Windows nodes. */}}
       {{- $hasOldLabel := hasKey (.Values.nodeSelector | default dict) "beta.kubernetes.io/os" }}

@@ -10,7 +10,7 @@ use harness::net::http::free_port;
 use harness::system::markdown::code_blocks;
 use harness::system::panics::CheckedOutput as _;
 use harness::system::paths::{binary, control_plane, helm_versions, registry, root};
-use harness::system::process::{combined_output, install_script};
+use harness::system::process::{combined_output, install_script, until};
 use harness::system::test_dirs::TestDirs;
 
 use super::release::start_registry;
@@ -171,6 +171,38 @@ fn source_chart_installs_upgrades_and_rolls_back() {
         assert!(!installed().contains("aws:"));
         run(&block_with("docs/uninstalling.md", "helm uninstall"));
         run("kubectl --namespace gatepass delete secret gatepass-keys");
+    }
+}
+
+#[test]
+#[ignore = "tools: needs Helm"]
+fn quick_start_reserves_a_priority_level_for_reads_of_revocations() {
+    let dir = DIRS.dir("priority");
+    let cluster = Cluster::start_with(&dir.join("cluster"), &["--enable-priority-and-fairness"]);
+    symlink(root().join("deploy"), dir.join("deploy")).expect("the test directory is new");
+    write_quick_start_values(&dir);
+    let [_, helm] = helm_versions();
+    let run = |commands: &str| shell(&cluster, &helm, &dir, commands);
+    run("kubectl create -f deploy/flowschema.yaml");
+    run(&block_with("docs/quick-start.md", "helm install"));
+
+    let account = cluster.issue_certificate("system:serviceaccount:gatepass:gatepass", &[]);
+    let kubeconfig = cluster.kubeconfig_for(&account);
+    let own_level = "prioritylevelconfiguration/gatepass.gatepass.gatepass";
+    let other_schema = "flowschema/other.gatepass.gatepass.gatepass";
+    for (verb, resource, expected) in [
+        (&["get"][..], "revocations", own_level),
+        (&["get"], "revocations?watch=1&timeoutSeconds=1", own_level),
+        (&["get"], "sudorequests", other_schema),
+        (&["create", "-f=/dev/null"], "sudorequests", other_schema),
+        (&["create", "-f=/dev/null"], "revocations", other_schema),
+    ] {
+        let uid = cluster.admin_ok(&["get", expected, "-o=jsonpath={.metadata.uid}"]);
+        let path = format!("--raw=/apis/gatepass.dev/v1alpha1/{resource}");
+        until("a response header has the object's UID", || {
+            let output = cluster.kubectl(&kubeconfig, &[verb, &[&path, "-v=8"]].concat());
+            combined_output(&output).contains(&uid)
+        });
     }
 }
 

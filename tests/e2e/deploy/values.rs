@@ -3,6 +3,7 @@
 mod break_glass;
 mod dependency;
 mod nulls;
+mod priority;
 
 use std::fs;
 use std::path::Path;
@@ -447,6 +448,8 @@ fn argo_cd_example_renders_no_generated_data() {
                 "{}",
                 object["metadata"]
             );
+            let prune = &object["metadata"]["annotations"]["kustomize.toolkit.fluxcd.io/prune"];
+            assert_eq!(prune, "disabled", "{}", object["metadata"]);
         }
     }
 
