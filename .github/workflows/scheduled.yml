@@ -24,3 +24,18 @@ jobs:
       with: {persist-credentials: false}
     - run: SIMULATION_SEED=$(date +%s) cargo test --locked --profile bench -p gatepass-issuer --lib generated_histories -- --nocapture
       env: {SIMULATION_MINUTES: 60}
+
+  fuzz:
+    timeout-minutes: 180
+    runs-on: ubuntu-24.04
+    steps:
+    - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+      with: {persist-credentials: false}
+    - run: make fuzz MINUTES=3
+    - if: failure()
+      uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
+      with:
+        name: fuzz-failures
+        path: |
+          target/fuzz/*.log
+          target/fuzz/*-*
