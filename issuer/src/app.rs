@@ -9,7 +9,7 @@ use gatepass_core::timestamp::Timestamp;
 
 use crate::clock::Clock;
 use crate::config::active::SharedConfig;
-use crate::kubernetes::store::Store;
+use crate::kubernetes::store::{RevocationRecorder, Store};
 use crate::notifications::{Notifier, Outbox};
 use crate::telemetry::activity::ActivityTracker;
 use crate::telemetry::audit::AuditLog;
@@ -24,6 +24,8 @@ pub struct App {
     /// Stores revocations and sudo requests in the cluster.
     pub store: Arc<Store>,
     pub audit: AuditLog,
+    /// The store records changes to the revocations for as long as this exists.
+    _revocation_recorder: Arc<RevocationRecorder>,
     pub findings: Arc<FindingReporter>,
     pub notifier: Notifier,
     /// Recent sessions and refusals.
@@ -42,13 +44,20 @@ impl App {
         audit: AuditLog,
         clock: Clock,
     ) -> (Self, Outbox) {
-        let metrics = Arc::new(Metrics::new(audit.lost.clone()));
+        let metrics = Arc::new(Metrics::new(
+            audit.lost.clone(),
+            audit.dropped_reads.clone(),
+        ));
         let (notifier, outbox) = Notifier::new(Arc::clone(&config), Arc::clone(&metrics));
+        let recorder = store
+            .change_log
+            .start(audit.clone(), config.load().cluster.id.clone());
         let app = Self {
             config,
             revocations,
             store,
             audit,
+            _revocation_recorder: recorder,
             findings: Arc::new(FindingReporter::new(Arc::clone(&metrics))),
             notifier,
             activity: Arc::default(),

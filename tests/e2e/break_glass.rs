@@ -4,7 +4,7 @@ mod age_plugins;
 mod drill;
 mod files;
 mod fleet;
-mod gateway;
+pub(crate) mod gateway;
 mod key_exposure;
 mod maintenance;
 mod offline;

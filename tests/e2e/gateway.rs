@@ -1,6 +1,7 @@
 //! Requests, credentials and watches through the impersonating gateway. Tests that need a node are
 //! in `pods/`.
 
+mod access_reviews;
 mod audit;
 mod credentials;
 mod diagnosis;

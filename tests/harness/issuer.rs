@@ -582,9 +582,12 @@ impl Issuer {
         self.setup.listen_port
     }
 
-    /// Returns the audit records so far.
+    /// Returns the audit records so far, except those of revocations. On a shared cluster, other
+    /// tests cause these at any time.
     pub fn audit(&self) -> Vec<Value> {
-        read_audit_records(&self.setup.audit_file())
+        let mut records = read_audit_records(&self.setup.audit_file());
+        records.retain(|record| record["revocation"].is_null());
+        records
     }
 
     /// Counts the audit records with a credential ID: issued certificates, and the gateway's

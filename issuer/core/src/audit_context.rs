@@ -4,15 +4,21 @@ use std::collections::BTreeMap;
 
 use gatepass_api::sudo::Terms;
 use serde::Serialize;
+use serde_json::Value;
 
 use crate::encoding::escape::sanitize;
+use crate::timestamp::Timestamp;
 use crate::token::id_token::Claims;
+use crate::token::id_token::claims::numeric_date;
 use crate::token::logout_token::LogoutToken;
 use crate::token::proof::VerifiedProof;
 
 /// The maximum size of a value in an audit record, in bytes.
 const MAX_VALUE_BYTES: usize = 8 * 1024;
 const MAX_DISPLAY_NAME_BYTES: usize = 256;
+/// The limits for the values of `acr`, `acrs` and `amr`.
+const MAX_AUTHN_VALUES: usize = 16;
+const MAX_AUTHN_VALUE_BYTES: usize = 128;
 
 /// The fields of a request's audit record. All are verified, with one exception: until `subject` is
 /// set, `identityProvider` comes from a token whose signature has not been checked.
@@ -35,6 +41,48 @@ pub struct AuditContext {
     pub display_name: String,
     #[serde(flatten)]
     fields: BTreeMap<&'static str, String>,
+    #[serde(flatten)]
+    authn: Option<AuthnClaims>,
+}
+
+/// How and when the user authenticated, according to an ID token.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct AuthnClaims {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    acr: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    acrs: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    amr: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    auth_time: Option<String>,
+}
+
+impl AuthnClaims {
+    /// Omits values of an unexpected type, which must not refuse a login.
+    fn from_token(token: &Claims) -> Self {
+        let claims = token.all();
+        let escape =
+            |value: &Value| Some(sanitize(value.as_str()?, MAX_AUTHN_VALUE_BYTES).into_owned());
+        let list = |name: &str| -> Vec<String> {
+            let values = match claims.get(name) {
+                Some(Value::Array(values)) => values.as_slice(),
+                Some(value) => std::slice::from_ref(value),
+                None => &[],
+            };
+            let values = values.iter().filter_map(escape);
+            values.take(MAX_AUTHN_VALUES).collect()
+        };
+        let auth_time = numeric_date(claims, "auth_time", f64::floor).ok().flatten();
+
+        Self {
+            acr: claims.get("acr").and_then(escape),
+            acrs: list("acrs"),
+            amr: list("amr"),
+            auth_time: auth_time.map(Timestamp::to_rfc3339),
+        }
+    }
 }
 
 /// The kind of subject that a token identifies. The kind matters because anyone can get a validly
@@ -72,6 +120,13 @@ impl AuditContext {
             self.add("tokenId", id);
         }
         self.add("tokenIssued", &claims.issued_at().to_rfc3339());
+        self.set_authn(Some(claims));
+    }
+
+    /// Replaces all claims about how the user authenticated, so that a record never mixes those of
+    /// two logins.
+    pub(crate) fn set_authn(&mut self, token: Option<&Claims>) {
+        self.authn = token.map(AuthnClaims::from_token);
     }
 
     pub(crate) fn add_logout_token(&mut self, token: &LogoutToken) {

@@ -22,7 +22,7 @@ use super::{Gateway, Rejection};
 use crate::app::App;
 use crate::server::RemoteAddr;
 use crate::telemetry::audit::{
-    AuthMethod, Closed, Event, GatewayDetails, GatewayRequest, PodAccess, Record,
+    AuthMethod, Closed, Event, GatewayDetails, GatewayRead, GatewayRequest, PodAccess, Record,
 };
 
 /// Maximum recorded length of a path, in bytes.
@@ -40,6 +40,8 @@ pub(super) struct OpenRequest {
     path: String,
     remote: RemoteAddr,
     is_mutating: bool,
+    is_dry_run: bool,
+    reads_secrets: bool,
     target: Option<Box<Target>>,
     /// Whether the request was sent to the API server. If not, it gets no `gateway.passed` record,
     /// except under break-glass.
@@ -74,6 +76,8 @@ impl OpenRequest {
             path: sanitize(request.uri().path(), MAX_PATH_LEN).into_owned(),
             remote,
             is_mutating: !request.method().is_safe() && !info.is_review(),
+            is_dry_run: info.is_dry_run(),
+            reads_secrets: info.reads_secrets(),
             target: Target::of(info).map(Box::new),
             is_forwarded: false,
             acting_as: None,
@@ -203,6 +207,7 @@ impl OpenRequest {
             auth_method,
             method: self.method.as_str(),
             path: &self.path,
+            dry_run: self.is_dry_run,
             status: self.status.map(|status| status.as_u16()),
             seconds: self.started.elapsed().as_secs(),
             closed: self.registration.close_reason().map(|denied| Closed {
@@ -245,6 +250,28 @@ impl OpenRequest {
             details,
         );
     }
+
+    fn audit_secret_read(&self) {
+        let app = &self.gateway.app;
+        let config = app.config.load();
+        let remote = self.remote.0.to_string();
+        let context = AuditContext::default();
+
+        app.audit.record_secret_read(|left_out| Record {
+            time: (app.clock)().to_rfc3339(),
+            event: Event::SecretRead,
+            request_id: &self.audit_id,
+            remote: &remote,
+            cluster: &config.cluster.id,
+            refusal: None,
+            context: &context,
+            certificate: None,
+            gateway_request: Some(GatewayDetails::Read(GatewayRead {
+                read: self.describe(),
+                left_out,
+            })),
+        });
+    }
 }
 
 impl Drop for OpenRequest {
@@ -261,7 +288,7 @@ impl Drop for OpenRequest {
 
         let credential = &self.registration.credential;
         let is_audited = match credential.origin {
-            // Under sudo, reads are audited too, because the role may allow reading Secrets.
+            // Under sudo, all reads are audited, so that the use of a role can be reviewed.
             Origin::Login(_) => {
                 self.is_forwarded
                     && (self.is_long_running()
@@ -276,6 +303,8 @@ impl Drop for OpenRequest {
                 Event::GatewayRequest,
                 GatewayDetails::Passed(self.describe()),
             );
+        } else if self.reads_secrets && self.is_forwarded {
+            self.audit_secret_read();
         }
     }
 }

@@ -11,6 +11,7 @@
 //!   resource version is a consistent read. The issuer sends such a list during each watch,
 //!   selecting a name that no object has.
 
+mod change_log;
 mod claim;
 #[cfg(test)]
 pub(crate) mod fake;
@@ -32,6 +33,8 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+pub(crate) use change_log::RevocationRecorder;
+use change_log::{ChangeLog, Snapshot};
 pub(crate) use claim::Claim;
 use futures_util::TryStreamExt as _;
 use gatepass_api::revocation::KIND;
@@ -92,6 +95,7 @@ pub struct Store {
     clock: Clock,
     observations: Observations,
     probes: Probes,
+    pub(crate) change_log: ChangeLog,
     /// Revocations that this replica writes during a relist. `None` at other times.
     pending_writes: Mutex<Option<Vec<RevocationObject>>>,
     /// A logout holds one of these locks while it checks the limit and writes. All logouts of one
@@ -168,6 +172,7 @@ impl Store {
             revocations,
             observations: Observations::new(clock()),
             probes: Probes::default(),
+            change_log: ChangeLog::new(Arc::clone(&clock)),
             clock,
             pending_writes: Mutex::default(),
             logout_locks: Default::default(),
@@ -292,10 +297,12 @@ impl Store {
         let mut view = RevocationView::default();
         let mut invalid_names = HashSet::new();
         let mut outdated = Vec::new();
+        let mut snapshot = Snapshot::default();
         let listing = self
             .resource
             .list(ListParams::default(), |revocation: RevocationObject| {
                 apply_to_view(&revocation, &mut view, &mut invalid_names);
+                snapshot.add(&revocation);
                 if outdated.len() < STATUS_QUEUE_SIZE && self.may_need_status(&revocation) {
                     outdated.push(revocation);
                 }
@@ -309,6 +316,7 @@ impl Store {
             // Older writes are already in the list, unless they have since been deleted.
             if parse_version(&revocation.version) > parse_version(&version) {
                 apply_to_view(&revocation, &mut view, &mut invalid_names);
+                snapshot.add(&revocation);
             }
         }
 
@@ -318,6 +326,7 @@ impl Store {
             .update(|old| std::mem::swap(old, &mut view));
         self.revocations.set_invalid_count(invalid_names.len());
         self.revocations.mark_synced(started_at);
+        self.change_log.list_installed(snapshot);
 
         // Queue these only now, because a status must not confirm a revocation before it is in
         // effect.
@@ -351,10 +360,12 @@ impl Store {
             if exists {
                 self.revocations
                     .update(|view| apply_to_view(&revocation, view, invalid_names));
+                self.change_log.object_applied(&revocation);
                 queue_status(revocation, status_queue);
             } else {
                 self.revocations
                     .update(|view| remove_from_view(&revocation, view));
+                self.change_log.object_deleted(&revocation);
                 invalid_names.remove(&revocation.name);
             }
             self.revocations.set_invalid_count(invalid_names.len());

@@ -56,7 +56,7 @@ static CSR: LazyLock<String> = LazyLock::new(|| fakes::csr(CsrKey::P256));
 
 /// An in-memory audit sink. Writes fail if `broken` is set.
 #[derive(Clone, Default)]
-pub(super) struct MemorySink {
+pub(crate) struct MemorySink {
     pub(super) lines: Arc<Mutex<Vec<u8>>>,
     pub(super) broken: bool,
 }
@@ -72,7 +72,7 @@ impl Sink for MemorySink {
 }
 
 impl MemorySink {
-    pub(super) fn records(&self) -> Vec<Value> {
+    pub(crate) fn records(&self) -> Vec<Value> {
         let lines = self.lines.lock().unwrap();
         lines
             .split(|byte| *byte == b'\n')

@@ -6,6 +6,7 @@ mod sink;
 use std::num::NonZeroU64;
 
 use gatepass_api::Code;
+use gatepass_api::revocation::Target;
 use gatepass_break_glass::name::Name;
 use gatepass_core::audit_context::AuditContext;
 use gatepass_core::encoding::escape::sanitize;
@@ -69,6 +70,9 @@ pub enum Event {
     /// closed.
     #[serde(rename = "gateway.opened")]
     StreamOpened,
+    /// A get or a list of Secrets has completed, and has no `gateway.passed` record.
+    #[serde(rename = "gateway.read")]
+    SecretRead,
     /// The gateway denied a request that had a verified credential.
     #[serde(rename = "gateway.refused")]
     GatewayRefused,
@@ -81,9 +85,23 @@ pub enum Event {
     /// A shell could not be recorded, entirely or in part.
     #[serde(rename = "recording.failed")]
     RecordingFailed,
+    /// A new or changed revocation has taken effect on this replica.
+    #[serde(rename = "revocation.applied")]
+    RevocationApplied,
+    /// A revocation has lost its effect on this replica before it was due to expire.
+    #[serde(rename = "revocation.removed")]
+    RevocationRemoved,
 }
 
 /// One line of the audit log.
+#[derive(Serialize)]
+struct Line<'a> {
+    #[serde(flatten)]
+    record: &'a Record<'a>,
+    process: &'a str,
+    sequence: u64,
+}
+
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Record<'a> {
@@ -105,7 +123,7 @@ pub struct Record<'a> {
     /// The certificate that was signed.
     #[serde(flatten)]
     pub certificate: Option<CertificateDetails<'a>>,
-    /// The details of a `gateway.*`, `recording.*` or `break-glass.*` event.
+    /// The details of a `gateway.*`, `recording.*`, `break-glass.*` or `revocation.*` event.
     #[serde(flatten)]
     pub gateway_request: Option<GatewayDetails<'a>>,
 }
@@ -139,10 +157,25 @@ impl<'a> RefusalDetails<'a> {
 pub enum GatewayDetails<'a> {
     Passed(GatewayRequest<'a>),
     Opened { stream: GatewayRequest<'a> },
+    Read(GatewayRead<'a>),
     Refused(GatewayRefusal<'a>),
     Segment { segment: RecordingSegment<'a> },
     Failure { failure: RecordingFailure<'a> },
     Granted { grant: BreakGlassGrant<'a> },
+    Revocation { revocation: RevocationDetails },
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct RevocationDetails {
+    pub name: String,
+    pub target: Target,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+    pub block_issuance: bool,
+    pub logged_in_before: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expires_at: Option<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -199,6 +232,8 @@ pub struct GatewayRequest<'a> {
     pub auth_method: AuthMethod,
     pub method: &'a str,
     pub path: &'a str,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub dry_run: bool,
     /// `null` if the client received no response from the API server.
     pub status: Option<u16>,
     pub seconds: u64,
@@ -206,6 +241,15 @@ pub struct GatewayRequest<'a> {
     pub closed: Option<Closed>,
     #[serde(flatten)]
     pub pod: Option<PodAccess>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct GatewayRead<'a> {
+    pub read: GatewayRequest<'a>,
+    /// How many earlier reads, of any user, have no record.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub left_out: Option<NonZeroU64>,
 }
 
 #[derive(Debug, Serialize)]
@@ -326,9 +370,9 @@ impl<'a> CertificateDetails<'a> {
     }
 }
 
-impl Record<'_> {
-    /// Serializes the record as one line of JSON, including the newline.
-    fn to_json_line(&self) -> Result<Vec<u8>, Unavailable> {
+impl Line<'_> {
+    /// Serializes the line as JSON, including the newline.
+    fn to_json(&self) -> Result<Vec<u8>, Unavailable> {
         let mut line = serde_json::to_vec(self).map_err(|_| Unavailable)?;
         line.push(b'\n');
         Ok(line)

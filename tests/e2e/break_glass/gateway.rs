@@ -23,7 +23,7 @@ static DIRS: TestDirs = TestDirs::new("break_glass_gateway");
 const SECRETS_PATH: &str = "/api/v1/namespaces/default/secrets";
 
 /// Creates a kit and configures the gateway to trust only that kit.
-fn trust_new_kit(issuer: &Issuer) -> Quorum {
+pub(crate) fn trust_new_kit(issuer: &Issuer) -> Quorum {
     let quorum = Quorum::new(&issuer.url, None);
     let file_name = format!("{}.kit", quorum.kit.ca_id());
     fs::write(issuer.dir().join(&file_name), quorum.kit.file_contents())
@@ -33,7 +33,7 @@ fn trust_new_kit(issuer: &Issuer) -> Quorum {
 }
 
 /// A client with a break-glass certificate.
-struct Client {
+pub(crate) struct Client {
     http: Http,
     url: String,
     credential_id: String,
@@ -42,7 +42,7 @@ struct Client {
 }
 
 impl Client {
-    fn new(quorum: &Quorum, issuer: &Issuer) -> Self {
+    pub(crate) fn new(quorum: &Quorum, issuer: &Issuer) -> Self {
         Self::expiring_at(unix_time() + 3000, quorum, issuer)
     }
 
@@ -68,7 +68,7 @@ impl Client {
         post_evidence(&self.http, &self.url, evidence)
     }
 
-    fn get(&self, path: &str, headers: &[(&str, &str)]) -> HttpResponse {
+    pub(crate) fn get(&self, path: &str, headers: &[(&str, &str)]) -> HttpResponse {
         let response = self
             .http
             .send("GET", &format!("{}{path}", self.url), headers, Vec::new());
@@ -327,8 +327,9 @@ fn each_refused_request_has_one_record() {
 fn audit_sink_failure_does_not_block_requests() {
     let dir = DIRS.dir("full-disk");
     let idp = Idp::start(&dir.join("idp"));
-    let setup = IssuerSetup::init(&dir.join("issuer"), "full-disk", &idp)
-        .for_cluster(DIRS.shared_cluster());
+    // On the shared cluster, the records of other tests' revocations would be lost too.
+    let cluster = Cluster::start(&dir.join("cluster"));
+    let setup = IssuerSetup::init(&dir.join("issuer"), "full-disk", &idp).for_cluster(&cluster);
     setup.enable_gateway();
     let dev_full = File::options()
         .write(true)

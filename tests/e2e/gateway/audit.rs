@@ -164,3 +164,55 @@ fn documented_policy_records_the_gateways_users() {
         |event: &Value| event["objectRef"]["resource"] == "revocations" && event["verb"] == "list";
     assert!(!events().iter().any(is_poll));
 }
+
+#[test]
+fn marks_as_a_dry_run_only_what_the_api_server_does_not_store() {
+    const CONFIG_MAPS: &str = "/api/v1/namespaces/dry-runs/configmaps";
+
+    let world = World::behind_gateway(&DIRS, "dry-runs");
+    let admin = |command: &str| {
+        world
+            .cluster
+            .admin_ok(&command.split(' ').collect::<Vec<_>>())
+    };
+    admin("create namespace dry-runs");
+    admin("create rolebinding alice -n dry-runs --clusterrole=cluster-admin --user=alice");
+    let alice = world.machine_via_gateway("alice");
+    until("the binding takes effect", || {
+        alice
+            .kubectl(&["get", "--raw", CONFIG_MAPS])
+            .ok
+            .then_some(())
+    });
+    let body_file = world.dir.join("body.json");
+    let body_path = body_file.to_str().expect("UTF-8");
+    let config_map =
+        json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "tried"}});
+    let options = json!({"apiVersion": "v1", "kind": "DeleteOptions"});
+
+    let requests = [
+        ("create", "?dryRun=All", &config_map),
+        ("create", "?dryrun=All", &config_map),
+        ("delete", "/tried?dryRun=All", &options),
+    ];
+    let mut outcomes = Vec::new();
+    for (position, (verb, suffix, body)) in requests.into_iter().enumerate() {
+        fs::write(&body_file, body.to_string()).expect("the directory is writable");
+        let url = format!("{CONFIG_MAPS}{suffix}");
+        alice
+            .kubectl(&[verb, "--raw", &url, "-f", body_path])
+            .expect_ok();
+
+        let record = until("the gateway has audited the request", || {
+            let records = world.issuer.audit().into_iter();
+            records
+                .filter(|record| record["event"] == "gateway.passed")
+                .nth(position)
+        });
+        let exists = admin("get configmaps -n dry-runs").contains("tried");
+        outcomes.push((record["dryRun"] == true, exists));
+    }
+
+    // The DELETE is real, because its body replaces the query.
+    assert_eq!(outcomes, [(true, false), (false, true), (false, false)]);
+}

@@ -12,6 +12,7 @@ use harness::client::machine::Machine;
 use harness::idp::Idp;
 use harness::issuer::exchange::ManualLogin;
 use harness::issuer::{Issuer, IssuerSetup};
+use harness::kubernetes::cluster::Cluster;
 use harness::system::clock::Clock;
 use harness::system::process::until;
 use harness::system::test_dirs::TestDirs;
@@ -175,8 +176,10 @@ fn issues_nothing_while_audit_sink_is_blocked() {
     let dir = DIRS.dir("sink");
     let clock = Clock::new(&dir, -HOUR);
     let idp = Idp::start_with_clock(&dir.join("idp"), Some(&clock));
+    // On the shared cluster, other tests' revocations would add records to the pipe.
+    let cluster = Cluster::start(&dir.join("cluster"));
     let setup = IssuerSetup::init_with_clock(&dir.join("issuer"), "sink", &idp, Some(&clock))
-        .for_cluster(DIRS.shared_cluster());
+        .for_cluster(&cluster);
     let (mut reader, mut writer) = pipe().expect("a pipe");
     let issuer = setup.serve_into(
         writer

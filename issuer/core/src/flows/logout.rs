@@ -56,6 +56,25 @@ pub struct NewRevocation {
     pub spec: RevocationSpec,
 }
 
+/// Whether a revocation has the name that a logout of its target gets.
+pub fn is_logout_name(name: &str, target: &Target) -> bool {
+    match target {
+        Target::Session(session) => name == session_logout_name(session),
+        Target::Subject(Subject { issuer, subject }) => {
+            name == backchannel_logout_name(issuer, subject)
+        }
+        Target::User(_) | Target::Uid(_) | Target::Group(_) | Target::CredentialId(_) => false,
+    }
+}
+
+fn session_logout_name(session: &str) -> String {
+    format!("logout-{session}")
+}
+
+fn backchannel_logout_name(issuer: &str, subject: &str) -> String {
+    format!("backchannel-{}", ids::subject_id(issuer, subject))
+}
+
 impl Cluster {
     /// `POST /v1/logout`: revokes one session. The proof must be signed by the session key. An
     /// expired ID token is accepted. An expired session is accepted too, because it may still be
@@ -116,7 +135,7 @@ impl Cluster {
     pub fn session_logout(&self, session: String, login_time: Timestamp) -> Logout {
         let session_end = login_time + self.lifetimes.session;
         let revocation = NewRevocation {
-            name: format!("logout-{session}"),
+            name: session_logout_name(&session),
             spec: RevocationSpec {
                 target: Target::Session(session.clone()),
                 logged_in_before: Some(login_time.to_rfc3339()),
@@ -168,7 +187,7 @@ impl Cluster {
         let expires_at =
             token.issued_at().add_seconds(LOGIN_LEEWAY) + self.lifetimes.session + LEEWAY;
         Ok(NewRevocation {
-            name: format!("backchannel-{}", ids::subject_id(&issuer, token.subject())),
+            name: backchannel_logout_name(&issuer, token.subject()),
             spec: RevocationSpec {
                 target: Target::Subject(Subject {
                     issuer,

@@ -196,6 +196,7 @@ impl Participant<'_> {
         }
 
         audit.add("username", &self.user.user);
+        audit.set_authn(self.confirmation.as_ref());
         check_not_revoked(&self.user, &self.user.session, token, self.revocations, now)?;
 
         if let Some(token) = &self.confirmation {

@@ -105,6 +105,31 @@ impl<'a> RequestInfo<'a> {
             .is_some_and(|resource| groups.contains(&resource.group))
     }
 
+    /// Whether this is a get or a list of Secrets.
+    pub fn reads_secrets(&self) -> bool {
+        self.resource.as_ref().is_some_and(|resource| {
+            resource.resource == "secrets"
+                && resource.group.is_empty()
+                && matches!(resource.verb, "get" | "list")
+        })
+    }
+
+    /// Whether this is a write that the API server is certain not to store. A client must not be
+    /// able to disguise a real action as a dry run: subresources such as `exec` and `proxy` ignore
+    /// the parameter, and so does a DELETE that has a body.
+    pub fn is_dry_run(&self) -> bool {
+        let is_ordinary_write = self.resource.as_ref().is_some_and(|resource| {
+            matches!(resource.verb, "create" | "update" | "patch")
+                && resource.subresource.is_empty()
+        });
+
+        is_ordinary_write
+            && parameter(self.query, "dryRun").is_some_and(|value| value == "All")
+            && !self.has_ambiguous_query()
+            // A proxy that merges slashes would turn `pods/web//exec` into a subresource.
+            && !self.path.contains("//")
+    }
+
     /// Whether the API server passes the request on to a pod or Service, as for a web page that a
     /// user opens through `kubectl proxy`.
     pub fn is_pod_or_service_proxy(&self) -> bool {
@@ -344,6 +369,62 @@ mod tests {
             });
             let expected = (streams.contains(&request), documents.contains(&request));
             assert_eq!(kind, expected, "{request}");
+        }
+    }
+
+    #[test]
+    fn recognizes_gets_and_lists_of_secrets() {
+        let reads = [
+            "GET /api/v1/secrets",
+            "GET /api/v1/namespaces/a/secrets?watch=false",
+            "GET /api/v1/namespaces/a/secrets/b?watch=1",
+            "GET /api/v1/namespaces/a/%73ecrets%2Fb/",
+            "HEAD /api/v1/namespaces/a/secrets/b",
+        ];
+        let others = [
+            "GET /api/v1/secrets?watch=1",
+            "GET /api/v1/namespaces/secrets",
+            "GET /api/v1/namespaces/secrets/configmaps/secrets",
+            "GET /apis/example.com/v1/secrets",
+            "POST /api/v1/namespaces/a/secrets",
+        ];
+        for request in [reads, others].concat() {
+            let is_read = parse(request, |info| info.reads_secrets());
+            assert_eq!(is_read, reads.contains(&request), "{request}");
+        }
+    }
+
+    #[test]
+    fn real_action_cannot_pose_as_a_dry_run() {
+        let dry_runs = [
+            "POST /api/v1/namespaces/a/pods?dryRun=All",
+            "PUT /api/v1/namespaces/a?fieldManager=b&dry%52un=%41ll",
+            "PATCH /apis/example.com/v1/things/a?dryRun=All",
+        ];
+        let ignored_query = format!(
+            "POST /api/v1/namespaces/a/pods?dryRun=All{}",
+            "&a".repeat(MAX_QUERY_PARAMETERS)
+        );
+        let real_actions = [
+            "POST /api/v1/namespaces/a/pods",
+            "POST /api/v1/namespaces/a/pods?dryrun=All",
+            "POST /api/v1/namespaces/a/pods?dryRun=",
+            "POST /api/v1/namespaces/a/pods?a=b;dryRun=All",
+            "POST /api/v1/namespaces/a/pods?dryRun=All;",
+            ignored_query.as_str(),
+            "POST /api/v1/namespaces/a/pods/b/exec?dryRun=All",
+            "POST /api/v1/namespaces/a/pods/b%2Fexec?dryRun=All",
+            "POST /api/v1/namespaces/a/pods/b//exec?dryRun=All",
+            "PUT /api/v1/namespaces/a/services/b/proxy/c?dryRun=All",
+            "PUT /apis/g/v1/proxy/namespaces/a/targets/b?dryRun=All",
+            "DELETE /api/v1/namespaces/a/pods/b?dryRun=All",
+            "DELETE /api/v1/namespaces/a/pods?dryRun=All",
+            "GET /api/v1/secrets?dryRun=All",
+            "PUT /debug/flags/v?dryRun=All",
+        ];
+        for request in [&dry_runs[..], &real_actions].concat() {
+            let is_dry_run = parse(request, |info| info.is_dry_run());
+            assert_eq!(is_dry_run, dry_runs.contains(&request), "{request:.100}");
         }
     }
 

@@ -122,6 +122,7 @@ impl Store {
         let mut pending = lock(&self.pending_writes);
         self.revocations
             .update(|view| view.insert(&revocation.name, &validated));
+        self.change_log.object_applied(&revocation);
         if let Some(writes) = &mut *pending {
             writes.push(revocation);
         }

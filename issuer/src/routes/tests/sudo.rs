@@ -1,6 +1,7 @@
 //! Requesting a role, approving it and obtaining the token. Alice is the requester; Bob and Carol
 //! are approvers.
 
+mod authn_records;
 mod notifications;
 mod rule_changes;
 

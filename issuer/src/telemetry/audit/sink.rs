@@ -2,24 +2,29 @@
 
 use std::fs::File;
 use std::io::{self, Write};
+use std::num::NonZeroU64;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Duration;
 
+use data_encoding::HEXLOWER;
 use prometheus_client::metrics::counter::Counter;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
-use super::{Audited, LogRateLimiter, Record, Unavailable};
+use super::{Audited, Line, LogRateLimiter, Record, Unavailable};
 
-/// The maximum number of queued records. When the queue is full, certificate requests are rejected,
+/// The maximum number of queue entries. When the queue is full, certificate requests are rejected,
 /// which bounds memory use.
-const QUEUE_CAPACITY: usize = 1024 + MAX_GATEWAY_REFUSALS;
+const QUEUE_CAPACITY: usize = 1024 + MAX_GATEWAY_REFUSALS + MAX_SECRET_READS;
 /// How many queued records may be best-effort. As many are reserved for the records of
 /// certificates and `sudo`, so that a flood of best-effort records cannot block logins.
 const MAX_BEST_EFFORT: usize = 512;
 /// The gateway's refusals have their own share of the queue, so that they displace no other record.
 const MAX_GATEWAY_REFUSALS: usize = 256;
-/// The maximum number of records per write.
+/// So do reads of Secrets, of which Helm makes many.
+const MAX_SECRET_READS: usize = 512;
+/// The maximum number of queue entries per write.
 const MAX_BATCH_SIZE: usize = 256;
 /// How long a request waits for its record to be written.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -46,7 +51,8 @@ impl Sink for io::Stdout {
 }
 
 struct QueueEntry {
-    line: Vec<u8>,
+    lines: Vec<u8>,
+    record_count: usize,
     /// Reports whether the write succeeded. `None` for a best-effort record.
     result_sender: Option<oneshot::Sender<bool>>,
     /// The queue permit of a best-effort record.
@@ -59,16 +65,28 @@ pub struct AuditLog {
     queue: Arc<SyncSender<QueueEntry>>,
     best_effort_slots: Arc<Semaphore>,
     gateway_refusal_slots: Arc<Semaphore>,
+    secret_read_slots: Arc<Semaphore>,
+    /// The dropped reads of Secrets that no record has reported yet.
+    unreported_reads: Arc<AtomicU64>,
+    /// A random ID, which tells this process's sequence numbers from those of other replicas and
+    /// from those before a restart.
+    process: Arc<str>,
+    next_sequence: Arc<AtomicU64>,
     /// Limits how many lines requests can add to the audit log and to the issuer's own log.
     pub rate_limiter: Arc<LogRateLimiter>,
     /// Counts the records that were dropped or could not be written.
     pub lost: Counter,
+    /// Counts the reads of Secrets that did not fit in the queue.
+    pub dropped_reads: Counter,
 }
 
 impl AuditLog {
     /// Starts the writer thread. It exits once the last clone of the log is dropped and the queue
     /// is empty.
     pub fn start(sink: impl Sink) -> io::Result<(Self, std::thread::JoinHandle<()>)> {
+        let mut process = [0; 8];
+        aws_lc_rs::rand::fill(&mut process).expect("the system provides random numbers");
+
         let (queue, entries) = sync_channel(QUEUE_CAPACITY);
         let lost = Counter::default();
         let lost_for_writer = lost.clone();
@@ -80,8 +98,13 @@ impl AuditLog {
                 queue: Arc::new(queue),
                 best_effort_slots: Arc::new(Semaphore::new(MAX_BEST_EFFORT)),
                 gateway_refusal_slots: Arc::new(Semaphore::new(MAX_GATEWAY_REFUSALS)),
+                secret_read_slots: Arc::new(Semaphore::new(MAX_SECRET_READS)),
+                unreported_reads: Arc::default(),
+                process: HEXLOWER.encode(&process).into(),
+                next_sequence: Arc::new(AtomicU64::new(1)),
                 rate_limiter: Arc::default(),
                 lost,
+                dropped_reads: Counter::default(),
             },
             writer,
         ))
@@ -91,7 +114,8 @@ impl AuditLog {
     pub async fn record(&self, record: &Record<'_>) -> Result<Audited, Unavailable> {
         let (result_sender, confirmation) = oneshot::channel();
         let entry = QueueEntry {
-            line: record.to_json_line()?,
+            lines: self.to_line(record, self.take_sequence(1))?,
+            record_count: 1,
             result_sender: Some(result_sender),
             _permit: None,
         };
@@ -105,8 +129,14 @@ impl AuditLog {
     /// Queues a record without waiting, or drops it if too many are queued. Used for rejections,
     /// logouts and gateway requests, which must keep working when the disk is full.
     pub fn record_best_effort(&self, record: &Record<'_>) {
-        if self.try_queue(&self.best_effort_slots, record).is_err() {
-            self.lost.inc();
+        self.record_all_best_effort(std::slice::from_ref(record));
+    }
+
+    /// Like [`Self::record_best_effort`]. The records share one place in the queue, so that a large
+    /// number of them neither overflows it nor displaces other records.
+    pub fn record_all_best_effort(&self, records: &[Record<'_>]) {
+        if self.try_queue(&self.best_effort_slots, records).is_err() {
+            self.lost.inc_by(records.len() as u64);
             tracing::warn!(
                 "an audit record was dropped: the queue is full; check that audit.file is not on a \
                  slow or blocked device"
@@ -117,20 +147,70 @@ impl AuditLog {
     /// Queues a record without waiting. A record that does not fit is not counted in
     /// [`Self::lost`], which raises an alert: the caller reports it in a later record.
     pub fn record_gateway_refusal(&self, record: &Record<'_>) -> Result<(), Unavailable> {
-        self.try_queue(&self.gateway_refusal_slots, record)
+        // The caller tries again, so a full queue must not leave a gap in the sequence.
+        let permit = try_acquire(&self.gateway_refusal_slots)?;
+        self.send(std::slice::from_ref(record), self.take_sequence(1), permit)
     }
 
-    fn try_queue(&self, slots: &Arc<Semaphore>, record: &Record<'_>) -> Result<(), Unavailable> {
-        let permit = Arc::clone(slots)
-            .try_acquire_owned()
-            .map_err(|_| Unavailable)?;
+    /// Queues the record that `build` returns, without waiting. `build` is given the number of
+    /// earlier reads that were dropped, and that no record has reported yet.
+    pub fn record_secret_read<'a>(&self, build: impl FnOnce(Option<NonZeroU64>) -> Record<'a>) {
+        let left_out = self.unreported_reads.swap(0, Ordering::Relaxed);
+        let record = build(NonZeroU64::new(left_out));
+
+        if self.try_queue(&self.secret_read_slots, &[record]).is_err() {
+            self.dropped_reads.inc();
+            self.unreported_reads
+                .fetch_add(left_out + 1, Ordering::Relaxed);
+        }
+    }
+
+    /// Numbers the records first, so that they leave a gap in the sequence if they are dropped.
+    fn try_queue(&self, slots: &Arc<Semaphore>, records: &[Record<'_>]) -> Result<(), Unavailable> {
+        let first_sequence = self.take_sequence(records.len());
+        self.send(records, first_sequence, try_acquire(slots)?)
+    }
+
+    fn send(
+        &self,
+        records: &[Record<'_>],
+        first_sequence: u64,
+        permit: OwnedSemaphorePermit,
+    ) -> Result<(), Unavailable> {
+        let mut lines = Vec::new();
+        for (record, sequence) in records.iter().zip(first_sequence..) {
+            lines.extend(self.to_line(record, sequence)?);
+        }
+
         let entry = QueueEntry {
-            line: record.to_json_line()?,
+            lines,
+            record_count: records.len(),
             result_sender: None,
             _permit: Some(permit),
         };
         self.queue.try_send(entry).map_err(|_| Unavailable)
     }
+
+    /// Reserves `count` consecutive numbers, and returns the first.
+    fn take_sequence(&self, count: usize) -> u64 {
+        self.next_sequence
+            .fetch_add(count as u64, Ordering::Relaxed)
+    }
+
+    fn to_line(&self, record: &Record<'_>, sequence: u64) -> Result<Vec<u8>, Unavailable> {
+        let line = Line {
+            record,
+            process: &self.process,
+            sequence,
+        };
+        line.to_json()
+    }
+}
+
+fn try_acquire(slots: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, Unavailable> {
+    Arc::clone(slots)
+        .try_acquire_owned()
+        .map_err(|_| Unavailable)
 }
 
 fn run_writer(mut sink: impl Sink, entries: &Receiver<QueueEntry>, lost: &Counter) {
@@ -144,12 +224,13 @@ fn run_writer(mut sink: impl Sink, entries: &Receiver<QueueEntry>, lost: &Counte
         } else {
             Vec::new()
         };
-        lines.extend(batch.iter().flat_map(|entry| &entry.line));
+        lines.extend(batch.iter().flat_map(|entry| &entry.lines));
         let result = sink.write_lines(&lines);
         write_failed = result.is_err();
         if let Err(error) = result {
-            lost.inc_by(batch.len() as u64);
-            tracing::error!(%error, records = batch.len(), "failed to write audit records; no \
+            let records: usize = batch.iter().map(|entry| entry.record_count).sum();
+            lost.inc_by(records as u64);
+            tracing::error!(%error, records, "failed to write audit records; no \
                 certificates are issued until this is fixed");
         }
         for sender in batch.into_iter().filter_map(|entry| entry.result_sender) {

@@ -158,3 +158,44 @@ async fn audits_a_review_for_a_service_account_only_under_sudo() {
     let records = fixture.issuer.audit_sink.records();
     assert!(records.iter().any(|record| record["actingAs"] == account));
 }
+
+#[tokio::test]
+async fn records_each_read_of_secrets_once() {
+    let fixture = GatewayFixture::new().await;
+    for (path, status) in [
+        ("/api/v1/namespaces/a/secrets/b", "200"),
+        ("/api/v1/secrets?limit=500", "403"),
+        ("/api/v1/namespaces/a/secrets?watch=1", "200"),
+        ("/api/v1/namespaces/secrets/configmaps", "200"),
+    ] {
+        fixture
+            .get_with_key(path, Some(&fixture.key_id), &[("x-status", status)])
+            .await;
+    }
+    let (fixture, _) = with_sudo(fixture).await;
+    fixture
+        .get_with_key("/api/v1/secrets", Some(&fixture.key_id), &[])
+        .await;
+
+    assert_eq!(
+        fixture.audited_requests().await,
+        [
+            "GET /api/v1/namespaces/a/secrets 200",
+            "GET /api/v1/secrets 200"
+        ]
+    );
+    let mut records = fixture.issuer.audit_sink.records();
+    records.retain(|record| record["event"] == "gateway.read");
+    let reads = records.iter().map(|record| {
+        assert!(record["path"].is_null() && record["credentialId"].is_null());
+        let read = &record["read"];
+        json!([read["username"], read["path"], read["status"]])
+    });
+    assert_eq!(
+        reads.collect::<Vec<_>>(),
+        [
+            json!(["idp:alice", "/api/v1/namespaces/a/secrets/b", 200]),
+            json!(["idp:alice", "/api/v1/secrets", 403]),
+        ]
+    );
+}

@@ -4,6 +4,7 @@ use futures_util::FutureExt as _;
 use gatepass_core::audit_context::AuditContext;
 
 use super::*;
+use crate::routes::tests::MemorySink;
 use crate::telemetry::audit::Event;
 
 /// A sink that writes half of its input and then fails, while `broken` is set.
@@ -176,6 +177,115 @@ async fn gateway_refusals_displace_no_other_record() {
         log.record_best_effort(&record);
         assert!(
             log.record(&record).now_or_never().is_none(),
+            "the record should be queued"
+        );
+    }
+    assert_eq!(log.lost.get(), 0);
+}
+
+/// Writes one more record, and returns the sequence numbers of all that were written.
+async fn written_sequence(log: &AuditLog, sink: &MemorySink) -> Vec<u64> {
+    write_record(log, "last").await.unwrap();
+    let records = sink.records().into_iter();
+    records
+        .map(|record| record["sequence"].as_u64().unwrap())
+        .collect()
+}
+
+fn occupy(slots: &Arc<Semaphore>) -> OwnedSemaphorePermit {
+    let count = slots.available_permits().try_into().unwrap();
+    Arc::clone(slots).try_acquire_many_owned(count).unwrap()
+}
+
+#[tokio::test]
+async fn dropped_records_leave_a_gap_in_the_sequence() {
+    let sink = MemorySink::default();
+    let (log, _writer) = AuditLog::start(sink.clone()).unwrap();
+    let audit_context = AuditContext::default();
+    let record = || record_with_id("", &audit_context);
+    write_record(&log, "first").await.unwrap();
+
+    let _full = [
+        &log.best_effort_slots,
+        &log.secret_read_slots,
+        &log.gateway_refusal_slots,
+    ]
+    .map(occupy);
+    log.record_all_best_effort(&[record(), record()]);
+    log.record_secret_read(|_| record());
+    // The caller repeats this one, so it is not lost.
+    log.record_gateway_refusal(&record()).unwrap_err();
+
+    assert_eq!(written_sequence(&log, &sink).await, [1, 5]);
+    assert_eq!((log.lost.get(), log.dropped_reads.get()), (2, 1));
+}
+
+#[tokio::test]
+async fn each_process_has_its_own_id() {
+    let sink = MemorySink::default();
+    for _ in 0..2 {
+        let (log, _writer) = AuditLog::start(sink.clone()).unwrap();
+        written_sequence(&log, &sink).await;
+    }
+
+    let records = sink.records();
+    assert_eq!(records[0]["sequence"], records[1]["sequence"]);
+    assert_ne!(records[0]["process"], records[1]["process"]);
+}
+
+#[tokio::test]
+async fn writes_a_batch_that_is_larger_than_the_queue() {
+    let sink = MemorySink::default();
+    let (log, _writer) = AuditLog::start(sink.clone()).unwrap();
+    let audit_context = AuditContext::default();
+    let batch = (0..2 * QUEUE_CAPACITY).map(|_| record_with_id("", &audit_context));
+
+    log.record_all_best_effort(&batch.collect::<Vec<_>>());
+
+    let expected: Vec<u64> = (1..).take(2 * QUEUE_CAPACITY + 1).collect();
+    assert_eq!(written_sequence(&log, &sink).await, expected);
+}
+
+#[tokio::test]
+async fn next_read_reports_the_dropped_ones_once() {
+    let (log, _writer) = AuditLog::start(MemorySink::default()).unwrap();
+    let audit_context = AuditContext::default();
+    let read = || {
+        let mut reported = None;
+        log.record_secret_read(|left_out| {
+            reported = left_out.map(NonZeroU64::get);
+            record_with_id("", &audit_context)
+        });
+        reported
+    };
+
+    let full = occupy(&log.secret_read_slots);
+    for _ in 0..3 {
+        read();
+    }
+    drop(full);
+
+    assert_eq!([read(), read()], [Some(3), None]);
+}
+
+#[tokio::test]
+async fn secret_reads_displace_no_other_record() {
+    let (log, _writer) = AuditLog::start(StuckSink).unwrap();
+    let audit_context = AuditContext::default();
+    let record = || record_with_id("", &audit_context);
+
+    for _ in 0..MAX_SECRET_READS + QUEUE_CAPACITY {
+        log.record_secret_read(|_| record());
+    }
+    assert_eq!(log.dropped_reads.get(), QUEUE_CAPACITY as u64);
+
+    for _ in 0..MAX_GATEWAY_REFUSALS {
+        log.record_gateway_refusal(&record()).unwrap();
+    }
+    for _ in 0..MAX_BEST_EFFORT {
+        log.record_best_effort(&record());
+        assert!(
+            log.record(&record()).now_or_never().is_none(),
             "the record should be queued"
         );
     }
