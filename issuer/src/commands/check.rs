@@ -7,6 +7,7 @@ mod extra;
 mod gateway;
 pub(crate) mod keys;
 mod kits;
+mod open_secrets;
 pub(super) mod pasted;
 mod provider;
 mod proxy;
@@ -105,6 +106,7 @@ pub async fn online(
 
     let api_server_name = screen::describe_api_server(configuration).await;
     let (
+        open_secrets,
         recording,
         signer,
         providers,
@@ -117,6 +119,7 @@ pub async fn online(
         secret,
         store,
     ) = tokio::join!(
+        open_secrets::check(configuration),
         check_recording(config.recording.as_deref(), clock()),
         check_signer(&config.signer),
         join_all(providers),
@@ -153,9 +156,9 @@ pub async fn online(
         .chain(store)
         .chain(signer)
         .chain(recording);
-    providers
+    open_secrets
         .into_iter()
-        .flatten()
+        .chain(providers.into_iter().flatten())
         .chain(web_login)
         .chain(other_results)
         .collect()

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use addresses::Addresses;
 use cluster::Cluster;
 pub use cluster::ClusterError;
+pub(super) use cluster::NAMESPACE;
 use directory::{OutputDirectory, UNFINISHED_CONFIG};
 use gatepass_api::ApiServer;
 use gatepass_core::timestamp::Timestamp;

@@ -256,3 +256,31 @@ fn role_of_an_earlier_release_works_with_a_warning() {
     let alice = world.machine_via_gateway("alice");
     alice.kubectl(&["get", "pods"]).expect_ok();
 }
+
+#[test]
+fn warns_first_if_every_user_may_read_the_issuers_secrets() {
+    let world = World::behind_gateway_with(&DIRS, "open-secrets", &[]);
+    let bind = |namespace: &str| {
+        let command = format!(
+            "create rolebinding all --namespace={namespace} --clusterrole=cluster-admin \
+             --group=system:authenticated"
+        );
+        world
+            .cluster
+            .admin_ok(&command.split(' ').collect::<Vec<_>>());
+    };
+
+    bind("default");
+    let (ok, output) = check(world.issuer.dir(), |_| {});
+    assert!(ok && !output.contains("WARNING  authorization"), "{output}");
+
+    bind("gatepass");
+    let (ok, output) = until("the binding takes effect", || {
+        Some(check(world.issuer.dir(), |_| {})).filter(|(_, output)| output.contains("every user"))
+    });
+    assert!(ok, "{output}");
+    let (before, _) = output
+        .split_once("WARNING  authorization")
+        .expect("a warning");
+    assert!(!before.contains("\nok "), "{output}");
+}

@@ -33,7 +33,7 @@ const REVOCATION_CRD: &str = include_str!("../../../../deploy/chart/crds/revocat
 const SUDO_REQUEST_CRD: &str = include_str!("../../../../deploy/chart/crds/sudorequests.yaml");
 const RULES: &str = include_str!("../../../../deploy/chart/rules.yaml");
 const BREAK_GLASS_BINDING: &str = include_str!("../../../../deploy/break-glass/binding.yaml");
-const NAMESPACE: &str = "gatepass";
+pub(crate) const NAMESPACE: &str = "gatepass";
 /// The name of the service account, and the field manager for the objects that `init` applies.
 const ISSUER_NAME: &str = "gatepass-issuer";
 /// The group of the example sudo role in issuer.yaml. No user gets this group while that role is
