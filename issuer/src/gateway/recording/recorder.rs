@@ -486,6 +486,15 @@ impl Shared {
         // to fail has stored the segment. The storage client makes several attempts itself.
         let may_be_stored = error.already_exists() || is_retry && error.is_forbidden();
         if may_be_stored && storage.probe(self.reporter.now()).await.is_ok() {
+            // The issuer may not read the object, so it cannot tell who has created it.
+            tracing::warn!(
+                recording = %self.id,
+                segment = number,
+                next = "play the recording with --audit-log, which detects a segment that the \
+                        issuer did not write",
+                "a recording's segment already exists in the storage; either a retried write \
+                 stored it, or another writer took its name and this part of the recording is lost"
+            );
             return Ok(());
         }
         Err(error)

@@ -183,3 +183,26 @@ async fn keeps_segment_while_all_writes_are_forbidden() {
     sleep(Duration::from_secs(30)).await;
     assert_eq!(bucket.segment_numbers(), [0, 1]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn logs_a_segment_that_already_exists_and_continues() {
+    let log = tempfile::NamedTempFile::new().unwrap();
+    let subscriber = tracing_subscriber::fmt().with_writer(Arc::new(log.reopen().unwrap()));
+    // With only one dispatcher, tracing caches a log statement as disabled if another test's
+    // thread reaches it first.
+    let _second_dispatcher = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
+    let _logging = tracing::subscriber::set_default(subscriber.finish());
+    let bucket = Bucket::default();
+    let mut shell = bucket.open_shell_in(RecordingMode::Required).await;
+    let next_key = bucket.0.lock().unwrap().keys[0].replace("0.age", "1.age");
+    bucket.put(&next_key, true);
+
+    for output in [b"one", b"two"] {
+        shell.server_sends(Channel::Stdout, output).await;
+        sleep(Duration::from_secs(30)).await;
+    }
+
+    assert_eq!(bucket.segment_numbers(), [0, 1, 2]);
+    let log = std::fs::read_to_string(log.path()).unwrap();
+    assert_eq!(log.matches("segment already exists").count(), 1, "{log}");
+}
