@@ -66,6 +66,8 @@ pub struct IssuerRefusal {
     pub problem: Problem,
     /// The issuer's clock minus the local clock.
     pub offset: Option<Duration>,
+    /// The command to suggest, if a new login may help but is too uncertain to open a browser for.
+    pub login_command: Option<String>,
 }
 
 impl IssuerRefusal {
@@ -135,7 +137,12 @@ impl IssuerError {
                              lifted or expires"
                         )
                     }
-                    (None, _) => next_step.into(),
+                    (None, _) => match &refusal.login_command {
+                        Some(command) => {
+                            format!("log in again: {command}; if that does not help, {next_step}")
+                        }
+                        None => next_step.into(),
+                    },
                 }
             }
             Self::Agent(error) => error.hint().into(),
@@ -488,7 +495,11 @@ impl<'a> IssuerClient<'a> {
         Err(match serde_json::from_slice::<Problem>(&body) {
             Ok(problem) => {
                 let offset = clock_offset(self.url, self.clock, &problem.server_time).ok();
-                IssuerError::Refused(Box::new(IssuerRefusal { problem, offset }))
+                IssuerError::Refused(Box::new(IssuerRefusal {
+                    problem,
+                    offset,
+                    login_command: None,
+                }))
             }
             Err(_) if status.is_server_error() => {
                 IssuerError::Outage(self.url.clone(), status.as_u16())
@@ -598,6 +609,7 @@ mod tests {
             IssuerError::Refused(Box::new(IssuerRefusal {
                 problem,
                 offset: None,
+                login_command: None,
             }))
         };
         for code in ["no_rule", "revoked", "session_ended", "binding_missing"] {

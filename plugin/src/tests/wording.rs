@@ -54,6 +54,7 @@ fn refusal(code: &Code, login_after: Option<&str>) -> IssuerError {
     IssuerError::Refused(Box::new(IssuerRefusal {
         problem,
         offset: None,
+        login_command: None,
     }))
 }
 

@@ -19,6 +19,7 @@ use crate::error::Error;
 use crate::issuer::IssuerError;
 use crate::os::files::LockGuard;
 use crate::session::Session;
+use crate::text::hints::login_command;
 
 const NO_SESSION: &str = "you are not logged in";
 
@@ -218,7 +219,16 @@ fn check_suitable(ctx: &TrustedContext<'_>, session: &Session) -> Result<(), Err
 }
 
 /// Handles an error of the issuer that a refresh cannot fix, and decides whether a login can.
-fn handle_rejection(ctx: &TrustedContext<'_>, session: &Session, error: IssuerError) -> Error {
+fn handle_rejection(ctx: &TrustedContext<'_>, session: &Session, mut error: IssuerError) -> Error {
+    // A refresh can drop a claim, such as that of a second factor, and a login for another cluster
+    // may not have requested it.
+    if let IssuerError::Refused(refusal) = &mut error
+        && refusal.problem.code == Code::ClaimRuleFailed
+        && !ctx.attempts().would_reject_login(session, None)
+    {
+        refusal.login_command = Some(login_command(ctx.issuer.as_str(), &ctx.settings.profile));
+    }
+
     let mut login_may_help = error.refresh_or_login_may_help();
     if error.code() == Some(&Code::Revoked) {
         // Delete the cached credential, because it will never work again, even if a new login

@@ -4,7 +4,7 @@ use super::*;
 use crate::auth::attempts::Attempts;
 use crate::session::LoginCa;
 use crate::testing::fake_home::{FakeHome, UNREACHABLE_URL, fresh_credential};
-use crate::testing::fake_issuer::fake_server;
+use crate::testing::fake_issuer::{fake_server, problem};
 use crate::testing::fixtures::test_id_token;
 use crate::testing::revoked::{RevokedClient, seconds_ago, session};
 
@@ -49,6 +49,31 @@ async fn prompts_again_after_too_early_login_unless_cutoff_advanced() {
             matches!(outcome, Err(Error::RejectedAfterLogin(_))),
             !expects_login
         );
+    }
+}
+
+#[tokio::test]
+async fn suggests_login_after_claim_rule_unless_that_login_was_just_refused() {
+    for was_login_refused in [false, true] {
+        let refusal = problem(403, "claim_rule_failed", "2026-09-21T14:13:20Z");
+        let issuer = fake_server(vec![refusal]);
+        let home = FakeHome::new(&issuer.url, true);
+        let ctx = home.trusted(|trusted| trusted.certificate_authority = Some(issuer.ca.clone()));
+        let session = session(120);
+        ctx.save_session(&session, "session");
+        if was_login_refused {
+            ctx.attempts().record_rejected_login(&session, None);
+        }
+
+        // `Error::LoginRequired` would open a browser.
+        let Err(Error::Issuer(error)) = renew(&ctx, None).await else {
+            panic!("the issuer's refusal is expected");
+        };
+
+        let hint = error.hint().unwrap();
+        let names_login = hint.contains(&format!("kubectl gatepass login {}", issuer.url));
+        assert_eq!(names_login, !was_login_refused, "{hint}");
+        assert!(hint.contains("platform team"), "{hint}");
     }
 }
 
