@@ -5,6 +5,7 @@
 //! it is not. Both pass their results to the [`mirror`], and [`progress`] has the rule for what a
 //! result proves. [`write`](mod@write) creates revocations, and [`report`] writes their status.
 
+mod change_log;
 mod claim;
 mod failure;
 #[cfg(test)]
@@ -30,6 +31,8 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use change_log::ChangeLog;
+pub(crate) use change_log::RevocationRecorder;
 pub(crate) use claim::Claim;
 pub(crate) use failure::error_message;
 use failure::remedy;
@@ -146,6 +149,10 @@ impl Store {
             logout_locks: Default::default(),
             jitter: Mutex::new(Box::new(HasherRng::new())),
         }
+    }
+
+    pub(crate) fn change_log(&self) -> &ChangeLog {
+        &self.mirror.change_log
     }
 
     /// Checks that the issuer can list revocations. The error includes a remedy.

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use gatepass_core::policy::revocation::{RevocationCache, RevocationView};
 
+use super::change_log::{self, ChangeLog};
 use super::progress::{Check, Progress, Reading};
 use super::revocation_object::{RevocationObject, parse_version};
 use crate::clock::Clock;
@@ -16,6 +17,7 @@ pub(super) struct Mirror {
     revocations: Arc<RevocationCache>,
     clock: Clock,
     state: Mutex<State>,
+    pub(super) change_log: ChangeLog,
 }
 
 #[derive(Default)]
@@ -31,11 +33,13 @@ struct State {
 pub(super) struct Snapshot {
     view: RevocationView,
     invalid_names: HashSet<String>,
+    for_change_log: change_log::Snapshot,
 }
 
 impl Snapshot {
     pub(super) fn add(&mut self, revocation: &RevocationObject) {
         apply(revocation, &mut self.view, &mut self.invalid_names);
+        self.for_change_log.add(revocation);
     }
 
     pub(super) fn len(&self) -> usize {
@@ -47,6 +51,7 @@ impl Mirror {
     pub(super) fn new(revocations: Arc<RevocationCache>, clock: Clock) -> Self {
         Self {
             revocations,
+            change_log: ChangeLog::new(Arc::clone(&clock)),
             clock,
             state: Mutex::default(),
         }
@@ -105,6 +110,7 @@ impl Mirror {
             std::mem::swap(&mut state.invalid_names, &mut snapshot.invalid_names);
             self.revocations
                 .update(|view| std::mem::swap(view, &mut snapshot.view));
+            self.change_log.list_installed(snapshot.for_change_log);
             true
         })
     }
@@ -123,6 +129,7 @@ impl Mirror {
             }
 
             state.advance_to(version);
+            let newer_write = state.own_writes.get(&revocation.name);
             self.revocations.update(|view| {
                 if is_deleted {
                     remove(revocation, view);
@@ -130,10 +137,16 @@ impl Mirror {
                 } else {
                     apply(revocation, view, &mut state.invalid_names);
                 }
-                if let Some(newer) = state.own_writes.get(&revocation.name) {
+                if let Some(newer) = newer_write {
                     apply(newer, view, &mut state.invalid_names);
                 }
             });
+
+            match newer_write {
+                Some(_) => {}
+                None if is_deleted => self.change_log.object_deleted(revocation),
+                None => self.change_log.object_applied(revocation),
+            }
             true
         })
     }
@@ -158,6 +171,7 @@ impl Mirror {
 
             self.revocations
                 .update(|view| apply(&revocation, view, &mut state.invalid_names));
+            self.change_log.object_applied(&revocation);
             state.own_writes.insert(revocation.name.clone(), revocation);
         });
     }
