@@ -138,7 +138,7 @@ class Build(Checkout):
     def setUp(self) -> None:
         super().setUp()
         shutil.copytree(ROOT / "deploy/release", self.root / "deploy/release")
-        for name in ("bash", "cp", "ln", "mkdir", "sort"):
+        for name in ("bash", "cp", "ln", "mkdir", "sort", "tr"):
             (self.bin / name).symlink_to(str(shutil.which(name)))
         for cpu in ("aarch64", "x86_64"):
             for program in ("gatepass-issuer", "kubectl-gatepass"):
@@ -179,6 +179,20 @@ class Check(Checkout):
         write_program(self.bin / "cargo", 'case "$*" in *"-D warnings"*) exit 1 ;; esac; echo "$1"')
 
         self.assertIn("clippy", self.execute(0, "tests/scripts/check"))
+
+
+class OldBash(Checkout):
+    def check(self, status: int, line: str) -> str:
+        self.environment["PATH"] = os.environ["PATH"]
+        write_program(self.root / "script", line)
+        return self.execute(status, str(ROOT / "tests/scripts/old-bash"), "script")
+
+    def test_refuses_features_of_bash_4(self) -> None:
+        for line in ("a=${b^^}", "a=${b[0],,}", "a=${b@Q}", "a=${b[-1]}", "local -A a", "mapfile a", "a |& b"):
+            self.assertIn(f"script:2:{line}", self.check(1, line))
+
+    def test_accepts_similar_features_of_bash_3(self) -> None:
+        self.check(0, 'local -a a; b=${a[@]/,/^} c=${d:-1,2}; sed "s|^|&|" &>/dev/null')
 
 
 class Setup(Checkout):
