@@ -8,6 +8,8 @@
 mod encrypted;
 mod entry;
 mod error;
+#[cfg(any(test, feature = "testing"))]
+mod fake_keychain;
 mod file;
 #[cfg(target_os = "linux")]
 mod kernel;

@@ -69,6 +69,9 @@ async fn start_session(ctx: AuthContext<'_>, args: &LoginOptions) -> Result<NewS
     {
         credential
     } else {
+        if let Err(error) = &old_session {
+            ctx.warn_session_unreadable(error);
+        }
         let logged_in = log_in(&ctx, login_lock, args, login::Trigger::LoginCommand).await?;
         logged_in.exchange_and_store().await?
     };

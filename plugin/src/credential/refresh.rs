@@ -97,7 +97,10 @@ async fn trust_and_renew<'a>(
         }
         Error::LoginRequired { why, .. } if ctx.ui.can_log_in() => why,
         // An unresponsive keyring must not lock out a user who can log in.
-        Error::Store(error) if ctx.ui.interactive() => error.to_string(),
+        Error::Store(error) if ctx.ui.interactive() => {
+            ctx.warn_session_unreadable(&error);
+            error.to_string()
+        }
         error => return Err(error),
     };
     Ok(Refreshed::LoginNeeded(LoginNeed {

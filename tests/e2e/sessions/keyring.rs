@@ -17,6 +17,8 @@ static DIRS: TestDirs = TestDirs::new("keyring");
 /// The time limit for one command. Exceeding it means that the command waited for a timeout or for
 /// a keyring dialog.
 const TIME_LIMIT: Duration = Duration::from_secs(24);
+const NOT_STORED: &str =
+    "could not be stored either, so you will have to log in again when the credential expires";
 
 /// Another machine in the same world, with a keyring in the given state.
 fn machine_with_keyring(world: &World, name: &'static str, keyring: Keyring) -> Machine {
@@ -390,9 +392,9 @@ fn session_resumes_after_keyring_is_unlocked() {
     let login = whoami(&alice);
     assert_once(
         &login.stderr,
-        "could not be stored, so you will have to log in again when the credential expires: the \
-         keyring is locked",
+        "your session could not be read: the keyring is locked",
     );
+    assert_once(&login.stderr, NOT_STORED);
     assert_once(&login.stderr, "unlock it");
     assert_eq!(alice.opened_urls().len(), 2);
     assert_eq!(
@@ -539,9 +541,9 @@ fn hanging_keyring_is_retried_only_for_a_login() {
     assert_eq!(login.json()["status"]["userInfo"]["username"], "alice");
     assert_once(
         &login.stderr,
-        "could not be stored, so you will have to log in again when the credential expires: the \
-         keyring did not respond",
+        "your session could not be read: the keyring did not respond",
     );
+    assert_once(&login.stderr, NOT_STORED);
     assert_once(&login.stderr, "restart the keyring");
     assert_eq!(
         (alice.opened_urls().len(), whoami(&alice).stderr.as_str()),

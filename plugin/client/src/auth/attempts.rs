@@ -76,8 +76,8 @@ struct Attempt {
     /// login.
     unanswered_pages: u8,
     /// The time and account of the last login, used to detect a stale session. If the keyring could
-    /// neither store the new session nor delete the old one, it still holds the old session, which
-    /// may belong to another account.
+    /// not store the new session, it may still hold the old one, which may belong to another
+    /// account.
     login: Option<LastLogin>,
     /// When the session was logged out or found revoked. The next login clears it.
     ended: Option<OffsetDateTime>,
@@ -284,15 +284,15 @@ impl Attempts {
         });
     }
 
-    /// Records a login and clears earlier failures.
-    pub fn record_login(&self, session: &Session) {
+    /// Records a login and clears earlier failures. Returns whether the write succeeded.
+    pub fn record_login(&self, session: &Session) -> bool {
         let login = Some(LastLogin::from_session(session));
         self.update(|attempt| {
             *attempt = Attempt {
                 login,
                 ..Attempt::default()
             }
-        });
+        })
     }
 
     pub fn record_session_ended(&self) {

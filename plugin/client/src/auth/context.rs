@@ -196,6 +196,15 @@ impl<'a> AuthContext<'a> {
         }
     }
 
+    /// Shows the hint before a login, because the user may then not need to log in, and the new
+    /// session could probably not be stored.
+    pub fn warn_session_unreadable(&self, error: &StoreError) {
+        if !self.store.check_hint_shown(error) {
+            let problem = format!("your session could not be read: {error}");
+            self.say(&with_hint(problem, Some(error.hint())));
+        }
+    }
+
     /// Warns the user that a secret could not be stored. `kind` names the secret, and `consequence`
     /// describes the effect on the user. If the session and the credential fail for the same
     /// reason, the reason and the hint are shown only once.

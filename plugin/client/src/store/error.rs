@@ -70,7 +70,7 @@ impl StoreError {
             }
             Self::KeychainLocked => {
                 return "over SSH, run `security unlock-keychain`; after an upgrade, run `kubectl \
-                        gatepass status` on the Mac's desktop and choose Always Allow"
+                        gatepass doctor` on the Mac's desktop and choose Always Allow"
                     .into();
             }
             Self::NoBus | Self::NeedsPrompt => return USE_ANOTHER_STORE.into(),

@@ -1,7 +1,9 @@
 use gatepass_client::os::clock::{Clock as _, SystemClock};
+use gatepass_client::store::Store;
 use gatepass_client::testing::fake_home::{
     FakeHome, UNREACHABLE_URL, due_credential, fresh_credential,
 };
+use gatepass_client::testing::fixtures::test_session;
 use gatepass_client::testing::revoked::RevokedClient;
 
 use super::*;
@@ -149,4 +151,21 @@ async fn reports_revocation_without_starting_login() {
         assert!(hint.contains(expected_hint), "{hint}");
         machine.assert_only_credential_deleted();
     }
+}
+
+#[tokio::test]
+async fn advises_on_locked_keychain_once_and_before_the_login() {
+    let mut home = FakeHome::new(UNREACHABLE_URL, true);
+    let session = test_session("alice", SystemClock.now(), "t");
+    home.store = Store::with_keychain(home.paths.state_dir(), false);
+    assert!(home.trusted(|_| {}).save_session(&session, "session"));
+    home.store = Store::with_keychain(home.paths.state_dir(), true);
+    let advice_count = || home.ui.output().matches("kubectl gatepass doctor").count();
+
+    let outcome = trust_and_renew(&home.context(), None).await;
+
+    assert!(matches!(outcome, Ok(Refreshed::LoginNeeded(_))));
+    assert_eq!(advice_count(), 1);
+    assert!(!home.trusted(|_| {}).save_session(&session, "session"));
+    assert_eq!(advice_count(), 1);
 }

@@ -44,14 +44,18 @@ pub(super) async fn replace_session(
 ) -> Result<(), Error> {
     // Prevent a concurrent refresh from overwriting the new session with the old one.
     let _session_lock = ctx.lock_session().await?;
-    let old = ctx.session().ok().flatten();
+    let old = ctx.session();
     let issuers = ctx.issuers_sharing_session()?;
     session.replaced = unexpired_sessions(ctx, &issuers);
 
     // Record the login before storing the session. A locked keyring keeps the old session, which
     // may belong to another account. The record stops later commands from using that account.
-    ctx.session_attempts().record_login(session);
-    if !ctx.save_session(session, "session") {
+    let is_recorded = ctx.session_attempts().record_login(session);
+
+    // On macOS, a session can be deleted while the keychain is locked. Keep it, so that a logout
+    // can still revoke it, unless nothing would then stop its account from being used.
+    let keeps_old = old.is_err() && is_recorded;
+    if !ctx.save_session(session, "session") && !keeps_old {
         let _ = ctx.store.delete(&ctx.session_entry());
     }
     if let Err(error) = ctx.store.check_keyring_started() {
@@ -69,7 +73,7 @@ pub(super) async fn replace_session(
         }
     }
 
-    if let Some(old) = old {
+    if let Ok(Some(old)) = old {
         // The new session shows this problem only at its first refresh, which the background
         // process may make.
         if old.cannot_refresh == Some(CannotRefresh::NoIdToken) {
@@ -111,7 +115,9 @@ mod tests {
     use time::Duration;
 
     use super::*;
+    use crate::auth::attempts;
     use crate::os::clock::{Clock as _, SystemClock};
+    use crate::store::Store;
     use crate::testing::fake_home::{FakeHome, UNREACHABLE_URL};
     use crate::testing::fixtures::test_session;
 
@@ -151,5 +157,68 @@ mod tests {
                 .iter()
                 .all(|old| old.session.refresh_token.is_none())
         );
+    }
+
+    /// Logs in as Alice, and then as `account` while the keychain is locked. Returns Alice's session.
+    async fn log_in_with_locked_keychain(home: &mut FakeHome, account: &str) -> Session {
+        let now = SystemClock.now();
+        let mut earlier = test_session("alice", now - Duration::HOUR, "earlier");
+        let mut later = test_session(account, now, "later");
+
+        for (is_locked, session) in [(false, &mut earlier), (true, &mut later)] {
+            home.store = Store::with_keychain(home.paths.state_dir(), is_locked);
+            replace_session(&home.trusted(|_| {}), session)
+                .await
+                .unwrap();
+        }
+
+        home.store = Store::with_keychain(home.paths.state_dir(), false);
+        earlier
+    }
+
+    /// The fingerprints of the sessions that a logout would revoke.
+    fn stored_fingerprints(home: &FakeHome) -> Vec<String> {
+        let stored = home
+            .store
+            .all(&home.trusted(|_| {}).session_entry())
+            .unwrap();
+        let sessions = stored
+            .iter()
+            .filter_map(|found| Session::read_ignoring_age(&found.secret));
+        sessions.map(|session| session.fingerprint()).collect()
+    }
+
+    #[tokio::test]
+    async fn locked_keychain_keeps_the_session_for_logout() {
+        for account in ["alice", "bob"] {
+            let mut home = FakeHome::new(UNREACHABLE_URL, true);
+
+            let earlier = log_in_with_locked_keychain(&mut home, account).await;
+
+            assert_eq!(stored_fingerprints(&home), [earlier.fingerprint()]);
+        }
+    }
+
+    #[tokio::test]
+    async fn kept_session_resumes_only_for_the_same_account() {
+        for (account, resumes) in [("alice", true), ("bob", false)] {
+            let mut home = FakeHome::new(UNREACHABLE_URL, true);
+
+            log_in_with_locked_keychain(&mut home, account).await;
+
+            let session = home.trusted(|_| {}).session().unwrap();
+            assert_eq!(session.is_some(), resumes, "{account}");
+        }
+    }
+
+    #[tokio::test]
+    async fn unreadable_session_is_deleted_if_the_login_cannot_be_recorded() {
+        let mut home = FakeHome::new(UNREACHABLE_URL, true);
+        home.trust(|_| {});
+        std::fs::create_dir(home.paths.state_dir().join(attempts::FILE_NAME)).unwrap();
+
+        log_in_with_locked_keychain(&mut home, "bob").await;
+
+        assert_eq!(stored_fingerprints(&home), [""; 0]);
     }
 }

@@ -1,0 +1,52 @@
+//! The store of macOS, for tests on any system.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use zeroize::Zeroizing;
+
+use super::encrypted::Encrypted;
+use super::file::Files;
+use super::{Attributes, Backend, Secret, Store, StoreError};
+
+impl Store {
+    /// Encrypted files, whose key is in a keychain. They can be deleted even while it is locked.
+    pub fn with_keychain(state_dir: &Path, is_locked: bool) -> Self {
+        let encrypted = Encrypted {
+            key_backends: vec![Box::new(FakeKeychain { is_locked })],
+            ..Encrypted::new(state_dir, Files::new(state_dir.join("sealed")), |_| true)
+        };
+        Self::with_backends(state_dir, Some(Arc::new(encrypted)), Vec::new())
+    }
+}
+
+/// Already holds an encryption key, so it is only ever read.
+#[derive(Debug)]
+struct FakeKeychain {
+    is_locked: bool,
+}
+
+impl Backend for FakeKeychain {
+    fn name(&self) -> &'static str {
+        "the fake keychain"
+    }
+
+    fn get(&self, _: &str) -> Result<Option<Secret>, StoreError> {
+        if self.is_locked {
+            return Err(StoreError::KeychainLocked);
+        }
+        Ok(Some(Zeroizing::new(vec![7; 32])))
+    }
+
+    fn set(&self, _: &str, _: &[u8], _: &Attributes) -> Result<(), StoreError> {
+        unreachable!("the key exists")
+    }
+
+    fn delete(&self, _: &str) -> Result<bool, StoreError> {
+        unreachable!("the key is never deleted")
+    }
+
+    fn keys(&self) -> Result<Vec<String>, StoreError> {
+        Ok(Vec::new())
+    }
+}
