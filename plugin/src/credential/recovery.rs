@@ -6,7 +6,7 @@
 //! For each cluster and profile, the plugin probes at most every ten seconds, and renews at most
 //! once a minute. It probes only for client-go, and cannot recognize a repeated call behind a
 //! wrapper that does not `exec` it. A failed renewal leaves the cached credential in place, unless
-//! the session is revoked.
+//! the session is revoked or only a login can help.
 
 mod probe;
 
@@ -55,7 +55,7 @@ pub fn replace_if_rejected(
 
     match block_on(renew_rejected(invocation, ctx, &cached))? {
         Ok(renewed) => Ok(renewed.unwrap_or(cached)),
-        // The renewal deletes the credential of a revoked session.
+        // The renewal has deleted the credential, because the session has ended.
         Err(error) if ctx.credential().is_none() => Err(error),
         Err(error) => {
             let problem = "the cluster rejected the credential, which could not be renewed";
@@ -93,8 +93,19 @@ pub async fn renew_rejected(
         return Err(ctx.login_required("your session was logged out or revoked".into()));
     }
 
+    let renewed = replace(ctx, ctx.clock.now(), lock).await;
+
+    // No login starts while a credential is cached, so every command would get a 401.
+    let needs_login = matches!(renewed, Err(Error::LoginRequired { .. }));
+    if needs_login
+        && load_cached()?.as_ref() == Some(rejected)
+        && let Err(error) = ctx.store.delete(&ctx.credential_entry())
+    {
+        tracing::warn!(%error, "cannot delete a rejected credential");
+    }
+
     // After a concurrent logout, the new credential is not stored and must not be used.
-    replace(ctx, ctx.clock.now(), lock).await?;
+    renewed?;
     load_cached()
 }
 

@@ -1,5 +1,5 @@
 use data_encoding::BASE64;
-use gatepass_api::CertificateResponse;
+use gatepass_api::{CertificateResponse, Token};
 use gatepass_client::auth::certificate::credential_id;
 use gatepass_client::config::settings::Environment;
 use gatepass_client::http::Route;
@@ -303,6 +303,43 @@ fn does_not_probe_if_limit_cannot_be_recorded() {
 fn keeps_credential_if_renewal_fails() {
     let client = Client::with_issuer(&[401], |_, _| vec![problem(429, "rate_limited", "")]);
     assert_eq!(client.call_twice().unwrap(), "old");
+    assert!(client.home.ui.output().contains("could not be renewed"));
+}
+
+/// A client whose session needs a refresh, to which the identity provider gives this response.
+fn client_with_provider(response: Response) -> Client {
+    let client = Client::with_issuer(&[401], |_, _| Vec::new());
+    let provider = fake_server(vec![response]);
+    let ctx = client.home.trusted(|trusted| {
+        trusted.certificate_authority = Some(client.issuer.ca.clone());
+        trusted.identity_provider.certificate_authority = Some(provider.ca.clone());
+    });
+
+    let mut session = test_session("alice", SystemClock.now() - Duration::HOUR, "t");
+    session.refresh_token = Some(Token::new("refresh".into()));
+    session.token_endpoint = provider.url;
+    ctx.save_session(&session, "session");
+    client
+}
+
+#[test]
+fn deletes_rejected_credential_if_provider_has_ended_session() {
+    let client = client_with_provider((400, json!({"error": "invalid_grant"})));
+
+    let error = client.call_twice().unwrap_err();
+
+    assert!(matches!(error, Error::LoginRequired { .. }), "{error}");
+    assert!(error.to_string().contains("invalid_grant"), "{error}");
+    assert!(client.home.context().credential().is_none());
+}
+
+#[test]
+fn keeps_rejected_credential_during_outage_of_provider() {
+    let client = client_with_provider((503, json!({})));
+
+    assert_eq!(client.call_twice().unwrap(), "old");
+
+    assert_eq!(client.cached().token.unwrap(), "old");
     assert!(client.home.ui.output().contains("could not be renewed"));
 }
 
