@@ -6,7 +6,10 @@ use gatepass_http::tls;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tower::BoxError;
-use x509_parser::prelude::{X509Certificate, X509Version, parse_x509_certificate};
+use x509_parser::prelude::{
+    GeneralName, ParsedExtension, X509Certificate, X509Extension, X509Version,
+    parse_x509_certificate,
+};
 
 /// Why clients reject the certificates that the issuer signs with a CA.
 #[derive(Debug, thiserror::Error)]
@@ -22,12 +25,33 @@ pub(crate) enum CaDefect {
     )]
     NameConstraints,
     #[error(
-        "the CA's certificate needs CA:TRUE and no unknown critical extension, and any key usage \
-         extensions must allow keyCertSign and serverAuth"
+        "the CA's certificate needs CA:TRUE, and any key usage extensions must allow keyCertSign \
+         and serverAuth"
     )]
     Usage,
+    #[error("the CA has the critical extension {0}, which Go programs such as kubectl reject")]
+    CriticalExtension(String),
+    #[error(
+        "the CA's critical name constraints include a type of name, such as a UPN, that Go \
+         programs such as kubectl reject"
+    )]
+    CriticalConstraint,
+    #[error("the CA has a negative serial number, which Go programs such as kubectl reject")]
+    NegativeSerial,
     #[error("{0}")]
     Other(BoxError),
+}
+
+impl CaDefect {
+    pub(crate) fn is_ignored_by_plugin(&self) -> bool {
+        matches!(
+            self,
+            Self::Usage
+                | Self::CriticalExtension(_)
+                | Self::CriticalConstraint
+                | Self::NegativeSerial
+        )
+    }
 }
 
 /// Verifies `certificate` for the server `host`. The first certificate in `cas` has signed it. Both
@@ -54,25 +78,72 @@ pub(crate) fn verify_generated(
     let has_name_constraints = matches!(ca.name_constraints(), Ok(Some(_)));
 
     match verifier.verify_server_cert(&leaf_der, &[], &name, &[], time) {
-        Ok(_) if may_sign_for_servers(&ca) => Ok(()),
-        Ok(_) => Err(CaDefect::Usage),
+        Ok(_) => check_rules_of_go(&ca),
         Err(_) if has_name_constraints => Err(CaDefect::NameConstraints),
         Err(error) => Err(other(error)),
     }
 }
 
-/// rustls ignores these extensions in a CA that it trusts, but kubectl does not.
+/// rustls ignores all of this in a CA that it trusts, but Go's `crypto/x509` does not.
+fn check_rules_of_go(ca: &X509Certificate<'_>) -> Result<(), CaDefect> {
+    if !may_sign_for_servers(ca) {
+        return Err(CaDefect::Usage);
+    }
+    if ca.raw_serial().first().is_some_and(|byte| *byte >= 0x80) {
+        return Err(CaDefect::NegativeSerial);
+    }
+
+    ca.iter_extensions()
+        .filter(|extension| extension.critical)
+        .try_for_each(check_critical_extension)
+}
+
+/// Follows `processExtensions` in Go's `crypto/x509`.
+fn check_critical_extension(extension: &X509Extension<'_>) -> Result<(), CaDefect> {
+    match extension.parsed_extension() {
+        ParsedExtension::BasicConstraints(_)
+        | ParsedExtension::CertificatePolicies(_)
+        | ParsedExtension::CRLDistributionPoints(_)
+        | ParsedExtension::ExtendedKeyUsage(_)
+        | ParsedExtension::InhibitAnyPolicy(_)
+        | ParsedExtension::KeyUsage(_)
+        | ParsedExtension::PolicyConstraints(_)
+        | ParsedExtension::PolicyMappings(_) => Ok(()),
+        // Go may be able to parse it.
+        ParsedExtension::ParseError { .. } => Ok(()),
+        ParsedExtension::SubjectAlternativeName(names)
+            if names.general_names.iter().any(is_known_to_go) =>
+        {
+            Ok(())
+        }
+        ParsedExtension::NameConstraints(constraints) => {
+            let permitted = constraints.permitted_subtrees.iter().flatten();
+            let excluded = constraints.excluded_subtrees.iter().flatten();
+            let mut names = permitted.chain(excluded).map(|subtree| &subtree.base);
+            let is_handled = names.all(is_known_to_go);
+            is_handled.then_some(()).ok_or(CaDefect::CriticalConstraint)
+        }
+        _ => Err(CaDefect::CriticalExtension(extension.oid.to_id_string())),
+    }
+}
+
+fn is_known_to_go(name: &GeneralName<'_>) -> bool {
+    matches!(
+        name,
+        GeneralName::DNSName(_)
+            | GeneralName::IPAddress(_)
+            | GeneralName::RFC822Name(_)
+            | GeneralName::URI(_)
+    )
+}
+
 fn may_sign_for_servers(ca: &X509Certificate<'_>) -> bool {
     // A version 1 certificate has no extensions.
     let is_ca = ca.is_ca() || ca.version() == X509Version::V1;
     let key_usage = ca.key_usage().ok().flatten();
     let extended_usage = ca.extended_key_usage().ok().flatten();
-    let has_unknown_critical = ca
-        .iter_extensions()
-        .any(|extension| extension.critical && extension.parsed_extension().unsupported());
 
     is_ca
-        && !has_unknown_critical
         && key_usage.is_none_or(|usage| usage.value.key_cert_sign())
         && extended_usage.is_none_or(|usage| usage.value.server_auth || usage.value.any)
 }

@@ -42,10 +42,9 @@ pub(super) fn of_serving_ca(
     let host = url.host_str()?.trim_matches(['[', ']']);
     let defect = verify_generated(certificate, &tls.authority.as_ref()?.text, host, now).err()?;
 
-    // A proxy may not verify the certificate. Without a gateway, the only client is the plugin,
-    // which ignores how a CA may be used.
+    // A proxy may not verify the certificate. Without a gateway, the only client is the plugin.
     let may_work = config.listen.terminating_proxy.is_some()
-        || (config.gateway.is_none() && matches!(defect, CaDefect::Usage));
+        || (config.gateway.is_none() && defect.is_ignored_by_plugin());
 
     Some(CaProblem {
         message: format!(

@@ -20,6 +20,7 @@ static DIRS: TestDirs = TestDirs::new("supplied-cas");
 const SUBJECT: &str = "/DC=example/CN=Example CA";
 const REPEATED_SUBJECT: &str = "/DC=com/DC=example/CN=Example CA";
 const NAME_CONSTRAINTS: &str = "nameConstraints=critical,permitted;DNS:example.com";
+const UPN: &str = "otherName:1.3.6.1.4.1.311.20.2.3;UTF8:@example.com";
 
 /// A P-384 key, after a block of `EC PARAMETERS`.
 fn ecparam_key() -> String {
@@ -155,7 +156,23 @@ fn passphrase_is_named_for_every_key() {
 fn serving_ca_fails_if_clients_would_reject_its_certificate() {
     let dir = init("serving");
     edit(&dir, |config| config["gateway"] = json!({}));
-    let cases: [(&str, &[&str], &str); 7] = [
+    let permits_upn = format!("nameConstraints=critical,permitted;DNS:localhost,permitted;{UPN}");
+    let excludes_upn = format!("nameConstraints=critical,excluded;{UPN}");
+    let only_upn = format!("subjectAltName=critical,{UPN}");
+    let cases: [(&str, &[&str], &str); 12] = [
+        (SUBJECT, &[&permits_upn], "such as a UPN"),
+        (SUBJECT, &[&excludes_upn], "such as a UPN"),
+        (SUBJECT, &[&only_upn], "critical extension 2.5.29.17"),
+        (
+            SUBJECT,
+            &["nsCertType=critical,sslCA"],
+            "critical extension",
+        ),
+        (
+            SUBJECT,
+            &["subjectKeyIdentifier=critical,hash"],
+            "critical extension 2.5.29.14",
+        ),
         (REPEATED_SUBJECT, &[], "repeats an attribute"),
         ("/OU=IT/OU=PKI/CN=Example CA", &[], "repeats an attribute"),
         (SUBJECT, &[NAME_CONSTRAINTS], "name constraints"),
@@ -175,6 +192,52 @@ fn serving_ca_fails_if_clients_would_reject_its_certificate() {
         let phrases = [cause, "listen.tls.certificate"];
         assert_line(&check(&dir, 1), "FAILED   listen.tls.authority", &phrases);
     }
+}
+
+#[test]
+fn negative_serial_number_fails_only_with_a_gateway() {
+    let dir = init("serial");
+    let key = dir.join("serving-ca.key").display().to_string();
+    let args = [
+        "req",
+        "-x509",
+        "-days",
+        "3650",
+        "-subj",
+        SUBJECT,
+        "-key",
+        &key,
+        "-set_serial",
+        "-5",
+    ];
+    write_atomically(&dir.join("serving-ca.crt"), &openssl(&args, ""));
+
+    assert_line(&check(&dir, 0), "WARNING", &["negative serial number"]);
+
+    edit(&dir, |config| config["gateway"] = json!({}));
+    assert_line(&check(&dir, 1), "FAILED", &["negative serial number"]);
+}
+
+#[test]
+fn serving_ca_passes_with_the_extensions_that_kubectl_accepts() {
+    let dir = init("extensions");
+    edit(&dir, |config| config["gateway"] = json!({}));
+    let extensions = [
+        "certificatePolicies=critical,1.2.3.4",
+        "crlDistributionPoints=critical,URI:http://example.com/ca.crl",
+        "extendedKeyUsage=critical,serverAuth",
+        "inhibitAnyPolicy=critical,0",
+        "keyUsage=critical,keyCertSign",
+        "policyConstraints=critical,inhibitPolicyMapping:1",
+        "policyMappings=critical,1.2.3.4:1.2.3.5",
+        "nsCertType=sslCA",
+        &format!("nameConstraints=excluded;{UPN}"),
+        &format!("subjectAltName=critical,DNS:example.com,{UPN}"),
+    ];
+
+    write_ca(&dir, "serving-ca", &ecparam_key(), SUBJECT, &extensions);
+
+    assert_line(&check(&dir, 0), "", &["is valid"]);
 }
 
 #[test]
