@@ -200,8 +200,9 @@ async fn check_issuer(cluster: &Cluster) -> CheckResult {
     let cause = root_cause(&*error);
     if cause.is::<rustls::Error>() {
         return Failed(format!(
-            "{name}: {cause}. listen.tls.certificate must be valid for this hostname. If its CA is \
-             private, set listen.tls.authority to that CA. If a proxy terminates TLS for this URL, \
+            "{name}: {cause}. listen.tls.certificate must be valid for this hostname, and must \
+             include its chain of intermediate CAs. If its CA is private, set \
+             listen.tls.authority to that CA. If a proxy terminates TLS for this URL, \
              either switch the proxy to TLS passthrough, or set listen.terminatingProxy and \
              `gateway.bearerTokens: always`. If the proxy's certificate is from a private CA, also \
              set listen.terminatingProxy.publicAuthority"

@@ -147,6 +147,11 @@ impl OidcError {
                 "ask your platform team to register Gatepass as a public client at the identity \
                  provider: it must work without a secret"
             }
+            ErrorKind::Refused if &*self.code == "invalid_request" && !self.is_refresh => {
+                "ask your platform team to check the login parameters, and how Gatepass is \
+                 registered at the identity provider: it must be a native application (a public \
+                 client), not a web or single-page application"
+            }
             ErrorKind::Refused => {
                 "try again with the right account, or send this message to your platform team"
             }

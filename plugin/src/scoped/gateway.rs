@@ -19,7 +19,7 @@ use gatepass_client::os::terminal::Terminal;
 use gatepass_client::session::Session;
 use gatepass_client::ssh_agent;
 use gatepass_client::text::escape::Escaped;
-use gatepass_client::text::hints::SETUP_HINT;
+use gatepass_client::text::hints::{SETUP_HINT, login_command};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use tokio::time::timeout;
@@ -83,6 +83,31 @@ impl CommandError for ContextError {
     }
 }
 
+/// Replaces [`Error::LoginRequired`] at a Windows console, where it would ask for a terminal.
+#[derive(Debug, thiserror::Error)]
+#[error("a login is needed, but on Windows this command cannot prompt for one")]
+struct CannotPrompt {
+    login_command: String,
+}
+
+impl CommandError for CannotPrompt {
+    fn hint(&self) -> Option<String> {
+        Some(format!("log in first: {}", self.login_command))
+    }
+}
+
+fn explain_at_windows_console(error: Error) -> Error {
+    let Error::LoginRequired {
+        issuer, profile, ..
+    } = &error
+    else {
+        return error;
+    };
+
+    let login_command = login_command(issuer.as_str(), profile);
+    CannotPrompt { login_command }.into()
+}
+
 impl Gateway<'_> {
     /// Runs `command` with the gateway of the selected kubeconfig context.
     pub fn run_command(
@@ -120,15 +145,20 @@ impl Gateway<'_> {
                 ..system.auth_context(settings.issuer()?, &settings, &store)
             };
 
-            command(&Gateway {
+            let gateway = Gateway {
                 context: login::ensure_trusted(&ctx).await?,
                 source,
                 cluster: &target.info.cluster,
                 workload: target.settings.workload.as_ref(),
                 session: PinnedSession::default(),
                 lease: HeldLease::default(),
-            })
-            .await
+            };
+            match command(&gateway).await {
+                Err(error) if cfg!(windows) && has_terminal => {
+                    Err(explain_at_windows_console(error))
+                }
+                result => result,
+            }
         })?
     }
 
@@ -197,5 +227,24 @@ impl Gateway<'_> {
             "failed to revoke the program's token, so a copy of its credential directory would \
              work until the token expires: {reason}"
         ));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use gatepass_client::testing::fake_home::{FakeHome, UNREACHABLE_URL};
+
+    use super::*;
+
+    #[test]
+    fn windows_console_is_not_asked_for_a_terminal() {
+        let home = FakeHome::new(UNREACHABLE_URL, false);
+        let error = home.context().login_required("there is no terminal".into());
+
+        let error = explain_at_windows_console(error);
+
+        let hint = error.hint().unwrap();
+        assert!(!format!("{error} {hint}").contains("terminal"), "{error}");
+        assert!(hint.contains("kubectl gatepass login https://"), "{hint}");
     }
 }

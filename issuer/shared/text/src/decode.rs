@@ -28,8 +28,15 @@ impl Encoding {
 
 pub(crate) fn decode(bytes: &[u8], is_lossy: bool) -> io::Result<Zeroizing<String>> {
     if looks_like_der(bytes) {
-        let message = "it is binary (DER or PKCS #12), not PEM text; to convert a DER certificate, \
-                       run: openssl x509 -inform DER -in FILE -out FILE.pem";
+        let (kind, command) = if looks_like_private_key(bytes) {
+            ("key", "pkey")
+        } else {
+            ("certificate", "x509")
+        };
+        let message = format!(
+            "it is binary (DER or PKCS #12), not PEM text; to convert a DER {kind}, run: openssl \
+             {command} -inform DER -in FILE -out FILE.pem"
+        );
         return Err(io::Error::new(io::ErrorKind::InvalidData, message));
     }
 
@@ -55,6 +62,16 @@ fn looks_like_der(bytes: &[u8]) -> bool {
     matches!(
         bytes,
         [0x30, 0x80..=0x83, ..] | [0x30, 1..=0x7f, 0x02, 0x01, ..]
+    )
+}
+
+/// In PKCS #1, PKCS #8 and SEC 1, the sequence starts with the version number 0 or 1.
+fn looks_like_private_key(der: &[u8]) -> bool {
+    matches!(
+        der,
+        [_, 1..=0x7f, 0x02, 0x01, 0 | 1, ..]
+            | [_, 0x81, _, 0x02, 0x01, 0 | 1, ..]
+            | [_, 0x82, _, _, 0x02, 0x01, 0 | 1, ..]
     )
 }
 

@@ -40,14 +40,17 @@ fn error_names_the_undecodable_line() {
 }
 
 #[test]
-fn error_names_der() {
-    for (form, start) in [
-        ("certificate", b"\x30\x82\x03\x19\x30"),
-        ("P-256 key", b"\x30\x77\x02\x01\x01"),
+fn error_names_the_command_that_converts_der() {
+    for (form, start, command) in [
+        ("certificate", &b"\x30\x82\x02\x01\x30"[..], "x509"),
+        ("P-256 key", b"\x30\x77\x02\x01\x01", "pkey"),
+        ("P-384 key", b"\x30\x81\xb6\x02\x01\x00", "pkey"),
+        ("RSA key", b"\x30\x82\x04\xa4\x02\x01\x00", "pkey"),
     ] {
         for reader in [Reader::SMALL, Reader::SMALL.lossy()] {
             let error = reader.decode(start).unwrap_err().to_string();
-            assert!(error.contains("-inform DER"), "{form}: {error}");
+            let expected = format!("openssl {command} -inform DER");
+            assert!(error.contains(&expected), "{form}: {error}");
         }
     }
 }

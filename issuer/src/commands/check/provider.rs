@@ -40,7 +40,8 @@ pub(super) async fn check(key: String, authenticator: &JwtAuthenticator) -> Vec<
             return vec![Failed(format!(
                 "{name}: {error}. Check {key}.issuer: `url` must exactly match the OIDC issuer \
                  URL, and `certificateAuthority` must be the provider's CA. The chart values are \
-                 idp.issuer and idp.ca"
+                 idp.issuer and idp.ca. Unlike a browser, the issuer also needs the provider to \
+                 send its certificate's chain of intermediate CAs"
             ))];
         }
     };

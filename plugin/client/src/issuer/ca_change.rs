@@ -4,15 +4,10 @@
 //! offer a hash of these CAs, because they may come from an attacker.
 
 use gatepass_api::path;
-use x509_parser::parse_x509_certificate;
+use x509_parser::prelude::{X509Certificate, parse_x509_certificate};
 
 use crate::config::settings::normalize_certificates;
 use crate::http::{self, Connector, Route, Trust};
-
-struct Ca {
-    key: Vec<u8>,
-    not_before: i64,
-}
 
 /// Whether the issuer, which `trust` verifies, also publishes a new CA that is not pinned. That is
 /// the first step of replacing a CA.
@@ -22,16 +17,31 @@ pub async fn is_announced(url: &str, route: Option<&Route>, trust: Trust<'_>) ->
     };
 
     let published = published_cas(&issuer).await.unwrap_or_default();
-    has_successor(&parse_cas(pinned), &parse_cas(&published))
+    has_successor(pinned, &published)
 }
 
-fn has_successor(pinned: &[Ca], published: &[Ca]) -> bool {
-    // A CA that was renewed with its key still verifies, and `ca_expiry` warns about it in time. An
-    // older CA is retiring, perhaps after a theft, so nobody should be advised to trust it.
-    let succeeds = |ca: &Ca, old: &Ca| ca.key != old.key && ca.not_before >= old.not_before;
-    published
+/// Both arguments are PEM bundles.
+fn has_successor(pinned: &str, published: &str) -> bool {
+    let blocks = [pinned, published].map(|bundle| pem::parse_many(bundle).unwrap_or_default());
+    let [pinned, mut untrusted] = blocks.each_ref().map(|blocks| parse_cas(blocks));
+
+    // The intermediates below a pinned CA are trusted already.
+    let mut signers = pinned.clone();
+    while let Some(signer) = signers.pop() {
+        let key = Some(signer.public_key());
+        signers.extend(untrusted.extract_if(.., |ca| ca.verify_signature(key).is_ok()));
+    }
+
+    untrusted
         .iter()
         .any(|ca| pinned.iter().all(|old| succeeds(ca, old)))
+}
+
+/// A CA that was renewed with its key still verifies, and `ca_expiry` warns about it in time. An
+/// older CA is retiring, perhaps after a theft, so nobody should be advised to trust it.
+fn succeeds(ca: &X509Certificate<'_>, old: &X509Certificate<'_>) -> bool {
+    ca.public_key().raw != old.public_key().raw
+        && ca.validity().not_before >= old.validity().not_before
 }
 
 /// Whether a certificate that the pinned CAs did not verify is from a CA that the issuer publishes.
@@ -55,24 +65,22 @@ async fn published_cas(issuer: &Connector) -> Option<String> {
     normalize_certificates(&String::from_utf8_lossy(response.body()))
 }
 
-fn parse_cas(bundle: &str) -> Vec<Ca> {
-    let blocks = pem::parse_many(bundle).unwrap_or_default();
-    let cas = blocks.iter().filter_map(|block| {
-        let (_, certificate) = parse_x509_certificate(block.contents()).ok()?;
-        Some(Ca {
-            key: certificate.public_key().raw.to_vec(),
-            not_before: certificate.validity().not_before.timestamp(),
-        })
-    });
-    cas.collect()
+fn parse_cas(blocks: &[pem::Pem]) -> Vec<X509Certificate<'_>> {
+    let parsed = blocks
+        .iter()
+        .filter_map(|block| parse_x509_certificate(block.contents()).ok());
+    parsed.map(|(_, certificate)| certificate).collect()
 }
 
 #[cfg(test)]
 mod tests {
+    use rcgen::{CertificateParams, CertifiedIssuer, KeyPair};
     use serde_json::json;
 
     use super::*;
     use crate::testing::fake_issuer::{FakeServer, OWN_CA, fake_server};
+
+    type Ca = CertifiedIssuer<'static, KeyPair>;
 
     fn other_ca() -> String {
         fake_server(Vec::new()).ca
@@ -99,16 +107,39 @@ mod tests {
         }
     }
 
+    /// A CA that starts in `year`. All have the same name, so only signatures can relate them.
+    fn ca(year: i32, parent: Option<&Ca>) -> Ca {
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
+        let mut params = CertificateParams::default();
+        params.not_before = rcgen::date_time_ymd(year, 1, 1);
+        match parent {
+            Some(parent) => Ca::signed_by(params, key, parent).unwrap(),
+            None => Ca::self_signed(params, key).unwrap(),
+        }
+    }
+
     #[test]
     fn retiring_ca_announces_no_change() {
-        let ca = |not_before: u8| Ca {
-            key: vec![not_before],
-            not_before: not_before.into(),
-        };
-        let published = [ca(1), ca(2)];
+        let [old, new] = [2020, 2025].map(|year| ca(year, None).pem());
+        let published = format!("{old}{new}");
 
-        assert!(has_successor(&[ca(1)], &published));
-        assert!(!has_successor(&[ca(2)], &published));
+        assert!(has_successor(&old, &published));
+        assert!(!has_successor(&new, &published));
+    }
+
+    #[test]
+    fn intermediates_of_a_pinned_root_announce_no_change() {
+        let root = ca(2020, None);
+        let policy = ca(2021, Some(&root));
+        let issuing = ca(2022, Some(&policy));
+        let chain = [issuing.pem(), policy.pem(), root.pem()].concat();
+        let of_another_root = ca(2023, Some(&ca(2023, None))).pem();
+
+        assert!(!has_successor(&root.pem(), &chain));
+        assert!(has_successor(
+            &root.pem(),
+            &format!("{chain}{of_another_root}")
+        ));
     }
 
     #[tokio::test]

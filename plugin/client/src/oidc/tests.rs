@@ -419,3 +419,23 @@ async fn joins_lines_of_error_description() {
         r"invalid_grant: AADSTS50057: Disabled. Trace ID: 1\u{1b}"
     );
 }
+
+#[test]
+fn invalid_request_points_at_the_registration_only_at_a_login() {
+    for (code, is_refresh, expected) in [
+        ("invalid_request", false, "registered"),
+        ("invalid_request", true, "right account"),
+        ("access_denied", false, "right account"),
+    ] {
+        let response = OauthError {
+            code: code.into(),
+            description: None,
+        };
+        let error = OidcError {
+            is_refresh,
+            ..OidcError::refused(&idp(), &response)
+        };
+
+        assert!(error.hint().contains(expected), "{code}: {}", error.hint());
+    }
+}

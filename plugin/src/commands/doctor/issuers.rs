@@ -295,7 +295,8 @@ async fn check_issuer<'a>(
     (line, response)
 }
 
-/// Tells a change of the issuer's CA from a proxy that has replaced its certificate.
+/// Tells a change of the issuer's CA from a proxy that has replaced its certificate, and from
+/// another server that responds in the issuer's place.
 async fn explain_unknown_ca(
     error: &IssuerError,
     trusted: &TrustedIssuer,
@@ -317,10 +318,19 @@ async fn explain_unknown_ca(
         return CheckResult::failed("issuer", message, hint);
     }
 
-    match Interception::detect(url, trusted.certificate_authority.as_deref()).await {
-        Some(proxy) => CheckResult::failed("issuer", proxy.to_string(), proxy.hint()),
-        None => ca_changed(),
+    if let Some(proxy) = Interception::detect(url, trusted.certificate_authority.as_deref()).await {
+        return CheckResult::failed("issuer", proxy.to_string(), proxy.hint());
     }
+    if ca_change::has_happened(url, route).await {
+        return ca_changed();
+    }
+
+    let message = format!(
+        "{error}. Your network may respond in the issuer's place, as a captive portal or a web \
+         filter does, or the issuer's CA may have been replaced"
+    );
+    let hint = format!("log in to the network or connect to your VPN; otherwise, {NEW_CA_HINT}");
+    CheckResult::failed("issuer", message, hint)
 }
 
 /// Runs `probe` with a timeout, and converts an error into a failed result. In an outage, the hint
@@ -377,7 +387,30 @@ fn check_clock(offsets: &[(&str, Duration)]) -> CheckResult {
 
 #[cfg(test)]
 mod tests {
+    use gatepass_client::os::clock::SystemClock;
+    use gatepass_client::testing::fake_home::FakeHome;
+    use gatepass_client::testing::fake_issuer::fake_server;
+    use serde_json::json;
+
     use super::*;
+
+    #[tokio::test]
+    async fn names_the_network_if_another_server_responds() {
+        let portal = fake_server(vec![(403, json!("This site is blocked.")); 5]);
+        let home = FakeHome::new(&portal.url, true);
+        let issuer_ca = fake_server(Vec::new()).ca;
+        let trusted = home.trust(|trusted| trusted.certificate_authority = Some(issuer_ca));
+
+        let (result, _) = check_issuer(&trusted, None, &home.settings, None, &SystemClock, &|_| {
+            None
+        })
+        .await;
+
+        assert_eq!(result.state, CheckStatus::Failed);
+        for cause in ["captive portal", "CA may have been replaced"] {
+            assert!(result.message.contains(cause), "{}", result.message);
+        }
+    }
 
     #[test]
     fn compares_clock_with_closest_issuer() {

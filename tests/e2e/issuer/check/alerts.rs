@@ -134,7 +134,11 @@ fn reports_a_serving_certificate_from_another_ca() {
         "WARNING  listen.tls.certificate",
         &["UnknownIssuer"],
     );
-    assert_line(&output, "FAILED   issuer", &["UnknownIssuer"]);
+    assert_line(
+        &output,
+        "FAILED   issuer",
+        &["UnknownIssuer", "chain of intermediate CAs"],
+    );
 }
 
 #[test]

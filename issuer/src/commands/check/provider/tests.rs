@@ -59,6 +59,20 @@ async fn run_check_with(
 }
 
 #[tokio::test]
+async fn names_the_chain_if_the_certificate_cannot_be_verified() {
+    let provider = FakeProvider::start().await;
+    let other_ca = FakeProvider::start().await.ca.clone();
+
+    let output = run_check_with(&provider, json!({}), |authenticator| {
+        authenticator.idp.certificate_authority = Some(other_ca);
+    })
+    .await;
+
+    assert!(output.starts_with("FAILED"), "{output}");
+    assert!(output.contains("chain of intermediate CAs"), "{output}");
+}
+
+#[tokio::test]
 async fn predicts_login_outcome() {
     let provider = FakeProvider::start().await;
     let redirect_to = |url: &str| Some(("location", url.to_owned()));
