@@ -8,13 +8,13 @@ use std::task::{Context, Poll};
 
 use axum::body::{Body, Bytes, HttpBody};
 use axum::extract::Request;
+use gatepass_http::causes;
 use hyper::body::{Frame, SizeHint};
 
 /// Whether a request to the API server failed because its body could not be read from the client.
 pub(super) fn was_interrupted(error: &(dyn Error + 'static)) -> bool {
     // On the way to the API server, only the request's body has errors of this type.
-    let mut causes = std::iter::successors(Some(error), |&error| error.source());
-    causes.any(|cause| cause.is::<axum::Error>())
+    causes(error).any(|cause| cause.is::<axum::Error>())
 }
 
 /// The progress of a request's body.

@@ -30,7 +30,7 @@ use axum::http::uri::InvalidUri;
 use axum::http::{Request, Response, StatusCode};
 pub(crate) use batch::batched;
 use gatepass_http::connector::proxy_from_environment;
-use gatepass_http::{CONNECT_TIMEOUT, tls};
+use gatepass_http::{CONNECT_TIMEOUT, causes, tls};
 use hyper_util::client::legacy as client;
 use impersonation::ImpersonationHeaders;
 use k8s_openapi::apimachinery::pkg::version::Info;
@@ -319,8 +319,7 @@ pub(crate) async fn config_from_kubeconfig(
 
 /// Whether a request failed before any of it reached the API server.
 pub(crate) fn was_not_sent(error: &(dyn Error + 'static)) -> bool {
-    let mut causes = std::iter::successors(Some(error), |&error| error.source());
-    causes.any(|cause| cause.downcast_ref().is_some_and(client::Error::is_connect))
+    causes(error).any(|cause| cause.downcast_ref().is_some_and(client::Error::is_connect))
 }
 
 #[cfg(test)]
