@@ -78,6 +78,21 @@ release's digest. The default digest is not used if the repository or tag is ove
 {{ (urlParse .).host | regexFind ":[0-9]+$" | trimPrefix ":" | default "443" }}
 {{- end }}
 
+{{/*
+Takes the issuer's configuration, and returns the seconds to allow for `limits.shutdownTimeout`, but no fewer than its default. The issuer
+reads more notations than 1m30s. For those, this returns the longest timeout that the issuer accepts.
+*/}}
+{{- define "gatepass.shutdownSeconds" -}}
+{{- $timeout := (.limits).shutdownTimeout | default "30s" | toString }}
+{{- if regexMatch "^([0-9]+m)?([0-9]+s)?$" $timeout }}
+{{- $minutes := regexFind "[0-9]+m" $timeout | trimSuffix "m" | atoi }}
+{{- $seconds := regexFind "[0-9]+s" $timeout | trimSuffix "s" | atoi }}
+{{- add (mul 60 $minutes) $seconds | max 30 }}
+{{- else }}
+{{- 120 }}
+{{- end }}
+{{- end }}
+
 {{- define "gatepass.config" -}}
 {{- include "gatepass.check" . -}}
 {{- $config := mergeOverwrite (include "gatepass.defaults" . | fromYaml) .Values.config }}

@@ -96,8 +96,9 @@ spec:
           matchLabels: {{- include "gatepass.selector" . | nindent 12 }}
         matchLabelKeys: [pod-template-hash]
       {{- end }}
-      # The preStop delay, plus `limits.shutdownTimeout` (30 s) to finish requests, 30 s to write their audit records, and a 10 s margin.
-      terminationGracePeriodSeconds: {{ add $preStop 70 }}
+      {{- $shutdown := include "gatepass.shutdownSeconds" $config }}
+      # The preStop delay, plus `limits.shutdownTimeout` ({{ $shutdown }} s) to finish requests, {{ $shutdown }} s to write their audit records, and a 10 s margin.
+      terminationGracePeriodSeconds: {{ add $preStop (mul 2 $shutdown) 10 }}
       {{- with .Values.imagePullSecrets }}
       imagePullSecrets: {{- toYaml . | nindent 6 }}
       {{- end }}

@@ -422,6 +422,28 @@ fn pods_outlast_deregistration_of_aws_ip_targets() {
     }
 }
 
+/// A replica waits that long for its requests, and as long again for their audit records.
+#[test]
+#[ignore = "chart: needs Helm"]
+fn grace_period_follows_the_shutdown_timeout() {
+    for (timeout, seconds) in [
+        ("3s", 30),
+        ("090s", 90),
+        ("1m", 60),
+        ("1m30s", 90),
+        ("2m", 120),
+        // The chart does not parse these notations, and allows for the longest timeout.
+        ("1.5m", 120),
+        ("90000ms", 120),
+        ("PT1M", 120),
+    ] {
+        let rendered = Rendered::new(&json!({"config": {"limits": {"shutdownTimeout": timeout}}}));
+
+        let grace_period = &rendered.pod()["terminationGracePeriodSeconds"];
+        assert_eq!(*grace_period, 5 + 2 * seconds + 10, "{timeout}");
+    }
+}
+
 /// Argo CD renders the chart for every comparison, without access to the cluster, so the output
 /// must be deterministic.
 #[test]
