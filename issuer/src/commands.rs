@@ -30,10 +30,6 @@ use gatepass_recordings::{Console, RecordingsCommand, RecordingsError};
 use gatepass_terminal::{Screen, Tone};
 use init::InitError;
 use tokio::runtime::Runtime;
-use tracing_subscriber::Layer as _;
-use tracing_subscriber::filter::{LevelFilter, Targets};
-use tracing_subscriber::layer::SubscriberExt as _;
-use tracing_subscriber::util::SubscriberInitExt as _;
 use whois::WhoisError;
 
 use crate::ca::keys::secret::SecretError;
@@ -46,6 +42,7 @@ use crate::config::{ConfigError, Configuration, InvalidSetting, RuntimeConfig};
 use crate::key_rotation::RotationError;
 use crate::kubernetes::store::ConnectError;
 use crate::oidc::jwks::{JwksSources, TlsSetupError};
+use crate::telemetry;
 
 /// A command failure, which `main` prints.
 #[derive(Debug, thiserror::Error)]
@@ -126,7 +123,7 @@ pub fn run(
             publish_ca,
             log,
         } => {
-            log_to_stderr(log);
+            telemetry::log::start(log).map_err(io_error("failed to start the log's thread"))?;
             let runtime = new_runtime()?;
             let result = runtime.block_on(serve::serve(
                 from.config,
@@ -297,42 +294,4 @@ fn write_stdout(text: &[u8]) -> Result<(), CommandError> {
         .write_all(text)
         .and_then(|()| stdout.flush())
         .map_err(io_error("cannot write to standard output"))
-}
-
-fn log_filter(level: tracing::Level) -> Targets {
-    // `--log` applies only to this crate, because other crates' trace output could contain tokens.
-    Targets::new()
-        .with_default(tracing::Level::WARN)
-        .with_target("gatepass_issuer", level)
-        .with_target("gatepass_recordings", level)
-        // The issuer already logs the errors that kube_client returns, so they would otherwise
-        // appear twice.
-        .with_target("kube_client", LevelFilter::OFF)
-        // h2 warns about stray frames, with which an anonymous client could flood the log.
-        .with_target("h2", LevelFilter::OFF)
-}
-
-fn log_to_stderr(level: tracing::Level) {
-    let json_layer = tracing_subscriber::fmt::layer()
-        .json()
-        .flatten_event(true)
-        .with_writer(io::stderr);
-    tracing_subscriber::registry()
-        .with(json_layer.with_filter(log_filter(level)))
-        .init();
-}
-
-#[cfg(test)]
-mod tests {
-    use tracing::Level;
-
-    use super::*;
-
-    #[test]
-    fn log_omits_warnings_about_http2_frames() {
-        let filter = log_filter(Level::INFO);
-
-        assert!(!filter.would_enable("h2::proto::ping_pong", &Level::WARN));
-        assert!(filter.would_enable("kube_runtime::watcher", &Level::WARN));
-    }
 }

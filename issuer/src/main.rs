@@ -4,6 +4,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use gatepass_issuer::cli::{Cli, Command};
+use gatepass_issuer::telemetry::log;
 use gatepass_issuer::{clock, commands};
 use gatepass_terminal::{Screen, Tone, wait};
 
@@ -16,13 +17,14 @@ fn main() -> ExitCode {
     }
 
     match commands::run(cli, &clock::now) {
-        Ok(()) => ExitCode::SUCCESS,
+        Ok(()) => {
+            log::finish(None);
+            ExitCode::SUCCESS
+        }
         Err(error) => {
             let screen = Screen::stderr().unwrap_or_default();
-            eprintln!(
-                "{}{error}",
-                screen.paint(Tone::Failure, "gatepass-issuer: ")
-            );
+            let prefix = screen.paint(Tone::Failure, "gatepass-issuer: ");
+            log::finish(Some(&format!("{prefix}{error}")));
             ExitCode::FAILURE
         }
     }

@@ -127,12 +127,10 @@ fn trusted_proxy_can_forward_addresses_but_not_use_certificates() {
         );
     });
     assert_eq!(world.issuer.audit(), records);
-    assert!(
-        world
-            .issuer
-            .log()
-            .contains("listen.proxyProtocol.trustedProxies")
-    );
+    until("the issuer has logged the cause", || {
+        let log = world.issuer.log();
+        log.contains("listen.proxyProtocol.trustedProxies")
+    });
 }
 
 /// Reads a watch until `text` appears. Returns `false` if the watch ends first.

@@ -457,12 +457,10 @@ fn expensive_expression_fails_without_blocking_others() {
         }
     });
 
-    assert!(
-        world
-            .issuer
-            .log()
-            .contains("exceeds the cost limit for this token")
-    );
+    until("the issuer has logged the cause", || {
+        let log = world.issuer.log();
+        log.contains("exceeds the cost limit for this token")
+    });
 }
 
 #[test]

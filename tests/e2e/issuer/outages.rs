@@ -1,7 +1,8 @@
-//! Issuer outages, restarts and a blocked audit sink cause no incorrect responses and no lost
-//! sessions.
+//! Issuer outages, restarts and a blocked audit sink or log cause no incorrect responses and no
+//! lost sessions.
 
-use std::io::{Read as _, Write as _, pipe};
+use std::io::{PipeReader, Read as _, Write as _, pipe};
+use std::process::Command;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -12,8 +13,10 @@ use harness::client::machine::Machine;
 use harness::idp::Idp;
 use harness::issuer::exchange::ManualLogin;
 use harness::issuer::{Issuer, IssuerSetup};
+use harness::net::http::Http;
 use harness::system::clock::Clock;
-use harness::system::process::until;
+use harness::system::paths::binary;
+use harness::system::process::{ManagedProcess, StopSignal, until};
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;
 use rustls_pki_types::CertificateDer;
@@ -262,5 +265,44 @@ fn blocked_audit_sink_does_not_prevent_shutdown() {
         .request(&issuer)
         .send(&alice.keys.key, &issuer)
         .expect_refused(&Code::AuditUnavailable);
+    assert!(issuer.stop().success());
+}
+
+/// Runs `serve` with both outputs on a full pipe, as when a container runtime hangs.
+fn serve_with_blocked_outputs(setup: &IssuerSetup) -> (ManagedProcess, PipeReader) {
+    let (idle_reader, mut writer) = pipe().expect("a pipe");
+    writer
+        .write_all(&[b'\n'; PIPE_CAPACITY])
+        .expect("the data fits in the pipe buffer");
+
+    let mut command = Command::new("sh");
+    command
+        .args(["-c", r#"exec "$0" serve --config "$1" 2>&1"#])
+        .arg(binary("gatepass-issuer"))
+        .arg(setup.config_file());
+    let (log, stdout) = (setup.dir.join("supervisor.log"), Some(writer.into()));
+    let process = ManagedProcess::spawn("the issuer", &command, &log, stdout, StopSignal::Term);
+    (process, idle_reader)
+}
+
+#[test]
+fn blocked_log_prevents_neither_serving_nor_exiting() {
+    let dir = DIRS.dir("unread-log");
+    let idp = Idp::start(&dir.join("idp"));
+    let setup =
+        IssuerSetup::init(&dir.join("issuer"), "unread", &idp).for_cluster(DIRS.shared_cluster());
+    let config = setup.config();
+    let health = config["listen"]["healthAddress"].as_str().expect("text");
+
+    let (mut issuer, _idle_reader) = serve_with_blocked_outputs(&setup);
+    until("the issuer is ready", || {
+        Http::plain().responds_ok(&format!("http://{health}/readyz"))
+    });
+
+    // A second issuer fails, because its ports are taken.
+    let (mut second, _second_reader) = serve_with_blocked_outputs(&setup);
+    let status = until("the second issuer exits", || second.exit_status());
+    assert_eq!(status.code(), Some(1));
+
     assert!(issuer.stop().success());
 }

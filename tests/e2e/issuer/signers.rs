@@ -173,12 +173,10 @@ fn openbao_signer_recovers_but_rejects_other_key() {
     alice
         .get_credential(&world.issuer)
         .expect_refused(&["Vault failed to sign"]);
-    assert!(
-        world
-            .issuer
-            .log()
-            .contains("signing key does not match the CA certificate")
-    );
+    until("the issuer has logged the cause", || {
+        let log = world.issuer.log();
+        log.contains("signing key does not match the CA certificate")
+    });
     let serve_output = issuer_command(&["serve"], world.issuer.dir()).checked_output();
     assert!(
         combined_output(&serve_output).contains("no longer matches its CA certificate"),

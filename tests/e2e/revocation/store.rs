@@ -556,6 +556,8 @@ fn ignores_reserved_target_that_bypassed_admission() {
             None
         );
     }
-    let log = fixture.issuer.log();
-    assert!(log.contains("ignoring an invalid revocation"), "{log}");
+    until("the issuer has logged the invalid revocations", || {
+        let log = fixture.issuer.log();
+        log.contains("ignoring an invalid revocation")
+    });
 }

@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io::{self, Write};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Duration;
 
@@ -63,6 +64,8 @@ pub struct AuditLog {
     pub rate_limiter: Arc<LogRateLimiter>,
     /// Counts the records that were dropped or could not be written.
     pub lost: Counter,
+    /// Whether a best-effort record was dropped since their part of the queue was last empty.
+    is_dropping: Arc<AtomicBool>,
 }
 
 impl AuditLog {
@@ -82,6 +85,7 @@ impl AuditLog {
                 gateway_refusal_slots: Arc::new(Semaphore::new(MAX_GATEWAY_REFUSALS)),
                 rate_limiter: Arc::default(),
                 lost,
+                is_dropping: Arc::default(),
             },
             writer,
         ))
@@ -105,12 +109,19 @@ impl AuditLog {
     /// Queues a record without waiting, or drops it if too many are queued. Used for rejections,
     /// logouts and gateway requests, which must keep working when the disk is full.
     pub fn record_best_effort(&self, record: &Record<'_>) {
+        if self.best_effort_slots.available_permits() == MAX_BEST_EFFORT {
+            self.is_dropping.store(false, Ordering::Relaxed);
+        }
+
         if self.try_queue(&self.best_effort_slots, record).is_err() {
             self.lost.inc();
-            tracing::warn!(
-                "an audit record was dropped: the queue is full; check that audit.file is not on a \
-                 slow or blocked device"
-            );
+            if !self.is_dropping.swap(true, Ordering::Relaxed) {
+                tracing::warn!(
+                    "an audit record was dropped: the queue is full; check that audit.file is not \
+                     on a slow or blocked device. gatepass_audit_records_lost_total counts this \
+                     record and further ones"
+                );
+            }
         }
     }
 

@@ -263,6 +263,8 @@ fn issuer_logs_such_a_ca_at_a_reload_and_still_starts() {
     });
 
     world.issuer.restart();
-    assert_eq!(error_count(&world), 2);
+    until("the issuer has logged the cause again", || {
+        error_count(&world) == 2
+    });
     assert_eq!(world.issuer.readiness().status, 200);
 }

@@ -5,6 +5,7 @@ use gatepass_core::audit_context::AuditContext;
 
 use super::*;
 use crate::telemetry::audit::Event;
+use crate::telemetry::log::capture::CapturedLog;
 
 /// A sink that writes half of its input and then fails, while `broken` is set.
 #[derive(Clone, Default)]
@@ -132,6 +133,27 @@ async fn reserves_queue_space_for_certificates() {
     );
     drop(release);
     login.await.unwrap();
+}
+
+#[tokio::test]
+async fn warns_once_for_each_episode_of_dropped_records() {
+    let warnings = CapturedLog::start();
+    let (log, _writer) = AuditLog::start(FlakySink::default()).unwrap();
+    let audit_context = AuditContext::default();
+
+    for episode in 1..=2 {
+        let all_slots = log.best_effort_slots.acquire_many(MAX_BEST_EFFORT as u32);
+        let full_queue = all_slots.await.unwrap();
+        for _ in 0..3 {
+            log.record_best_effort(&record_with_id("dropped", &audit_context));
+        }
+        drop(full_queue);
+        log.record_best_effort(&record_with_id("queued", &audit_context));
+
+        let text = warnings.text();
+        assert_eq!(text.matches("an audit record was dropped").count(), episode);
+        assert_eq!(log.lost.get(), 3 * episode as u64);
+    }
 }
 
 #[tokio::test]
