@@ -20,6 +20,7 @@ use super::refusals::Attempt;
 use super::registry::Registration;
 use super::{Gateway, Rejection};
 use crate::app::App;
+use crate::kubernetes::api_server::Input;
 use crate::server::RemoteAddr;
 use crate::telemetry::audit::{
     AuthMethod, Closed, Event, GatewayDetails, GatewayRequest, PodAccess, Record,
@@ -54,6 +55,7 @@ pub(super) struct OpenRequest {
     /// message has no exit code.
     exit_status: Option<Box<ExitStatusReader>>,
     recording: Option<RecordingId>,
+    input: Option<Input>,
 }
 
 impl OpenRequest {
@@ -81,6 +83,7 @@ impl OpenRequest {
             status: None,
             exit_status: None,
             recording: None,
+            input: None,
         }
     }
 
@@ -114,6 +117,12 @@ impl OpenRequest {
     pub(super) fn mark_forwarded(&mut self, acting_as: Option<String>) {
         self.is_forwarded = true;
         self.acting_as = acting_as;
+    }
+
+    /// Makes an upload end with this request. If the gateway closes the request, the input that is
+    /// still queued for the API server is discarded too.
+    pub(super) fn track_input(&mut self, request: &mut Request) {
+        self.input = Input::track(request);
     }
 
     /// Links the request to its recording, and adopts the request ID that the recording's audit
@@ -253,6 +262,9 @@ impl Drop for OpenRequest {
         self.registration.remove();
         app.metrics.add_in_flight(-1);
         if let Some(reason) = self.registration.close_reason() {
+            if let Some(input) = &self.input {
+                input.discard();
+            }
             app.metrics.gateway_closed(reason);
             if !self.is_forwarded {
                 self.refuse(&HeaderMap::new(), reason.clone().into());

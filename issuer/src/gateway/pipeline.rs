@@ -164,6 +164,7 @@ impl Pipeline<'_> {
         open_request.mark_forwarded(acting_as);
         self.rewrite_headers(request.headers_mut(), identity);
         open_request.set_audit_id(request.headers_mut());
+        open_request.track_input(&mut request);
 
         let permit = self.choose_connection(&mut request, &open_request);
         let client_io = hyper::upgrade::on(&mut request);

@@ -21,7 +21,7 @@ use tokio::time::timeout;
 use tower::{BoxError, Service, ServiceExt as _};
 
 use super::expiring::Expiring;
-use super::tcp::{self, HANDSHAKE_TIMEOUT, TcpConnector};
+use super::tcp::{self, HANDSHAKE_TIMEOUT, SocketHandle, TcpConnector};
 use crate::sync::lock;
 use crate::workers::PerWorker;
 
@@ -38,7 +38,7 @@ pub(super) struct Http1Pool {
     connector: Connector,
     /// hyper cannot limit a connection's age, so each client is replaced with all its connections.
     clients: PerWorker<Mutex<Option<Expiring<Http1Client>>>>,
-    unpooled_client: Http1Client,
+    unpooled_connector: Connector,
 }
 
 type Http1Client = Client<Connector, Body>;
@@ -51,6 +51,8 @@ struct Connector {
     timeout: Duration,
     /// Takes effect after the TLS handshake.
     read_timeout: Option<Duration>,
+    /// Receives the socket. Only a connector for a single request has one.
+    socket: Option<SocketHandle>,
 }
 
 impl Http1Pool {
@@ -83,15 +85,14 @@ impl Http1Pool {
                 tls: Arc::new(tls),
                 timeout: config.connect_timeout.unwrap_or(Duration::MAX),
                 read_timeout: config.read_timeout,
+                socket: None,
             }
         };
 
         Self {
             connector: connector(Some(user_timeout)),
             clients: PerWorker::new(Mutex::default),
-            unpooled_client: client_builder()
-                .pool_max_idle_per_host(0)
-                .build(connector(None)),
+            unpooled_connector: connector(None),
         }
     }
 
@@ -107,9 +108,15 @@ impl Http1Pool {
         response
     }
 
-    /// The connection is not reused, and has no `TCP_USER_TIMEOUT`.
-    pub(super) fn send_on_new_connection(&self, request: Request<Body>) -> ResponseFuture {
-        self.unpooled_client.request(request)
+    /// The connection is not reused, and has no `TCP_USER_TIMEOUT`. Its socket is attached to the
+    /// request's [`SocketHandle`], if there is one.
+    pub(super) fn send_on_new_connection(&self, mut request: Request<Body>) -> ResponseFuture {
+        let connector = Connector {
+            socket: request.extensions_mut().remove(),
+            ..self.unpooled_connector.clone()
+        };
+        let client = client_builder().pool_max_idle_per_host(0).build(connector);
+        client.request(request)
     }
 
     /// Stops reusing the connections of the calling worker, or else of the main runtime.
@@ -140,6 +147,7 @@ impl Service<Uri> for Connector {
     fn call(&mut self, url: Uri) -> Self::Future {
         let connection = timeout(self.timeout, TlsConnector::clone(&self.tls).oneshot(url));
         let read_timeout = self.read_timeout;
+        let socket = self.socket.clone();
 
         Box::pin(connection.map(move |result| {
             let mut stream = result??;
@@ -148,6 +156,9 @@ impl Service<Uri> for Connector {
                 MaybeHttpsStream::Https(tls) => tls.inner_mut().get_mut().0.inner_mut(),
             };
             tcp.as_mut().set_read_timeout_pinned(read_timeout);
+            if let Some(socket) = socket {
+                socket.attach(tcp.get_ref())?;
+            }
             Ok(stream)
         }))
     }

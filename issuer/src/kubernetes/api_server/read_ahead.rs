@@ -32,6 +32,10 @@ impl<T> ReadAhead<T> {
             consumed: 0,
         }
     }
+
+    pub(super) fn get_ref(&self) -> &T {
+        &self.socket
+    }
 }
 
 impl<T: AsyncRead + Unpin> AsyncRead for ReadAhead<T> {

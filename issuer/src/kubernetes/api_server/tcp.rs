@@ -1,16 +1,22 @@
 //! TCP connections to the API server, and the timeouts that reveal a peer that has vanished.
 
+use std::io;
+use std::os::fd::{AsFd as _, OwnedFd};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use gatepass_http::dialer::{Dialer, Proxy, Stream, dialer};
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
 use kube::Config;
+use rustix::net::sockopt::set_socket_linger;
+use rustix::net::{Shutdown, shutdown};
 use rustls::ClientConfig;
 use tower::ServiceExt as _;
 
 use super::read_ahead::ReadAhead;
 use crate::https::USER_AGENT;
+use crate::sync::lock;
 
 /// Timeout for a TCP or TLS handshake. It allows a connection that takes six seconds to open, and
 /// still reveals a failed server before the revocation cache is 10 s old.
@@ -26,7 +32,8 @@ pub(super) const KEEPALIVE_RETRIES: u32 = 3;
 /// that time. Linux also applies this timeout to a live peer that has stopped reading.
 pub(super) const USER_TIMEOUT: Duration = Duration::from_secs(60);
 
-pub(super) type TcpConnector = Dialer<TokioIo<ReadAhead<TokioIo<Stream>>>>;
+pub(super) type TcpConnector = Dialer<Socket>;
+type Socket = TokioIo<ReadAhead<TokioIo<Stream>>>;
 
 /// Creates a connector that reaches the API server directly or through a proxy.
 pub(super) fn connector(
@@ -49,4 +56,31 @@ pub(super) fn connector(
     let proxy = proxy_url.and_then(|url| Proxy::parse(&url.to_string()));
     let read_ahead = |stream| TokioIo::new(ReadAhead::new(TokioIo::new(stream)));
     Dialer::new(dialer(connector, proxy, tls, USER_AGENT).map_response(read_ahead))
+}
+
+/// A second descriptor of a socket that hyper owns. The socket stays open until both are closed.
+#[derive(Clone, Default)]
+pub(super) struct SocketHandle(Arc<Mutex<Option<OwnedFd>>>);
+
+impl SocketHandle {
+    pub(super) fn attach(&self, socket: &Socket) -> io::Result<()> {
+        let tcp = match socket.inner().get_ref().inner() {
+            Stream::Http(tcp) => tcp.inner(),
+            Stream::Https(to_proxy) => to_proxy.inner().get_ref().0.inner().inner(),
+        };
+        *lock(&self.0) = Some(tcp.as_fd().try_clone_to_owned()?);
+        Ok(())
+    }
+
+    /// Discards the unsent bytes and resets the connection, if a socket was attached.
+    pub(super) fn reset(&self) {
+        let Some(socket) = lock(&self.0).take() else {
+            return;
+        };
+
+        // Without lingering, the last close sends a reset. The shutdown fails hyper's pending write,
+        // so that hyper closes its descriptor too. Both calls can fail if the peer has already left.
+        let _result = set_socket_linger(&socket, Some(Duration::ZERO));
+        let _result = shutdown(&socket, Shutdown::Both);
+    }
 }

@@ -28,14 +28,13 @@ use tokio::time::timeout;
 use tower::BoxError;
 
 use super::dedicated::Http1Pool;
+use super::input;
 use super::multiplex::{self, Http2Pool};
 use super::tcp::USER_TIMEOUT;
 
 /// How long a read waits for response headers before it is sent once more. By default, a working
 /// API server responds within 60 seconds, if only with a timeout.
 const REPEAT_DELAY: Duration = Duration::from_secs(75);
-/// A body of this many bytes fits into the peer's socket buffer, even if nothing reads it.
-const SMALL_BODY_LEN: u64 = 16 * 1024;
 
 type Outcome = Result<Response<Body>, BoxError>;
 
@@ -110,10 +109,7 @@ impl Transport {
             return true;
         }
 
-        let body = request.body();
-        let is_small =
-            body.is_end_stream() || matches!(body.size_hint().upper(), Some(..=SMALL_BODY_LEN));
-        !is_small && self.has_no_deadline(request)
+        !input::is_small(request.body()) && self.has_no_deadline(request)
     }
 
     fn has_no_deadline<B>(&self, request: &Request<B>) -> bool {

@@ -10,6 +10,7 @@ mod impersonation;
 mod limits;
 mod outages;
 mod pings;
+mod queued_input;
 mod recording;
 mod records;
 mod refusals;

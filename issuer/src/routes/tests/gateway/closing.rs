@@ -20,7 +20,7 @@ const LOG: &str = "/api/v1/namespaces/shop/pods/web/log";
 const SHELL: &str = "/api/v1/namespaces/shop/pods/web/exec";
 
 #[derive(Clone, Copy, Debug)]
-enum Cause {
+pub(super) enum Cause {
     MaxAge,
     LostGroup,
     NoRenewal,
@@ -28,9 +28,9 @@ enum Cause {
 }
 
 /// A gateway whose API server has an endless log and a silent shell, and Alice's bearer token.
-struct Listener {
+pub(super) struct Listener {
     fixture: GatewayFixture,
-    address: SocketAddr,
+    pub(super) address: SocketAddr,
     login: ExchangeRequest,
     token: String,
 }
@@ -50,6 +50,11 @@ async fn silent_shell(request: Request<Body>) -> Response {
 
 impl Listener {
     async fn start() -> Self {
+        Self::in_front_of(None).await
+    }
+
+    /// Like `start`, optionally with another API server.
+    pub(super) async fn in_front_of(api_server: Option<SocketAddr>) -> Self {
         let issuer = TestIssuer::configured(|yaml| {
             yaml + "gateway: {bearerTokens: always, streams: {requireRenewal: true, renewalGrace: 30s}}\n"
         });
@@ -58,6 +63,9 @@ impl Listener {
             .route(LOG, get(endless))
             .route(SHELL, get(silent_shell));
         let mut fixture = GatewayFixture::with_issuer(issuer, |_| routes).await;
+        if let Some(address) = api_server {
+            fixture.client_config.cluster_url = format!("http://{address}").parse().unwrap();
+        }
 
         let app = fixture.issuer.app.clone();
         let gateway = Gateway::new(app.clone(), &fixture.client_config, 8, Some(MAX_AGE));
@@ -117,7 +125,7 @@ impl Listener {
         self.fixture.gateway.renew(&renewal);
     }
 
-    async fn close_requests(&mut self, cause: Cause) {
+    pub(super) async fn close_requests(&mut self, cause: Cause) {
         match cause {
             Cause::MaxAge => {
                 self.renew_token(500).await;
@@ -154,14 +162,14 @@ impl Listener {
         (client, stream, log)
     }
 
-    fn request(&self, path: &str) -> Request<()> {
+    pub(super) fn request(&self, path: &str) -> Request<()> {
         Request::get(format!("https://h{path}"))
             .header("authorization", format!("Bearer {}", self.token))
             .body(())
             .unwrap()
     }
 
-    async fn open_shell(&self) -> TcpStream {
+    pub(super) async fn open_shell(&self) -> TcpStream {
         let mut stream = TcpStream::connect(self.address).await.unwrap();
         let request = format!(
             "GET {SHELL}?command=sh HTTP/1.1\r\nHost: h\r\nAuthorization: Bearer {}\r\n\
