@@ -15,6 +15,7 @@
 //! | `registry` | tracks, limits and closes open requests |
 //! | `shell_closer` | tells the user why a shell is closed |
 //! | `open_request`, `refusals`, `break_glass` | audit records, metrics and findings |
+//! | `limits` | tells operators that a limit was reached |
 //! | `recording` | records `exec` and `attach` |
 //! | `upload` | tells a client's failed upload from a failure of the API server |
 //! | `rejection` | errors in the form that kubectl displays |
@@ -26,6 +27,7 @@ mod credential_source;
 mod delegation;
 mod headers;
 mod impersonation;
+mod limits;
 mod open_request;
 mod pipeline;
 mod recording;
@@ -190,9 +192,10 @@ impl Gateway {
         // count against the user's limit and are cancelled by a revocation.
         let cancel_handle = connection.cancel_handle().clone();
         let now = (self.app.clock)();
-        let (registration, denial) =
-            self.registry
-                .add(Arc::clone(&credential), cancel_handle, stream_path, now)?;
+        let (registration, denial) = self
+            .registry
+            .add(Arc::clone(&credential), cancel_handle, stream_path, now)
+            .inspect_err(|rejection| limits::report(&self.app, &credential, rejection))?;
         let open_request =
             OpenRequest::new(Arc::clone(&self), registration, &request, &info, remote);
 
@@ -240,7 +243,8 @@ impl Gateway {
             .activity
             .record_request(&credential, remote.ip(), now);
 
-        self.count_connection(&connection, &credential)?;
+        self.count_connection(&connection, &credential)
+            .inspect_err(|rejection| limits::report(&self.app, &credential, rejection))?;
         Ok(credential)
     }
 

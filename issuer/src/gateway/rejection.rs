@@ -10,6 +10,8 @@ use gatepass_api::gateway::MESSAGE_PREFIX;
 use gatepass_core::flows::credential::{AccessDenied, BreakGlassError, CredentialError};
 use serde_json::{Value, json};
 
+use crate::telemetry::metrics::GatewayLimit;
+
 /// An error that the gateway returns instead of a response from the API server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Rejection {
@@ -23,6 +25,8 @@ pub(crate) struct Rejection {
     pub(super) is_denial: bool,
     /// The `reason` of a `gateway.refused` record. `None` if the rejection gets no such record.
     pub(super) audit_reason: Option<&'static str>,
+    /// The limit that the request would have exceeded.
+    pub(super) limit: Option<GatewayLimit>,
 }
 
 impl From<AccessDenied> for Rejection {
@@ -81,6 +85,7 @@ impl Rejection {
             is_retryable: false,
             is_denial: false,
             audit_reason: None,
+            limit: None,
         }
     }
 
@@ -138,14 +143,21 @@ impl Rejection {
     pub(super) fn connection_limit() -> Self {
         let detail = "the gateway has reached its connection limit; your platform team can raise \
             gateway.maxConnections";
-        Self::new(StatusCode::TOO_MANY_REQUESTS, "TooManyRequests", detail)
+        Self::at_limit(GatewayLimit::Connections, detail)
     }
 
     /// The user has too many open requests or connections.
     pub(super) fn user_limit() -> Self {
         let detail =
             "you have reached the limit of 1000 open requests or connections; close some of them";
-        Self::new(StatusCode::TOO_MANY_REQUESTS, "TooManyRequests", detail)
+        Self::at_limit(GatewayLimit::User, detail)
+    }
+
+    fn at_limit(limit: GatewayLimit, detail: &str) -> Self {
+        Self {
+            limit: Some(limit),
+            ..Self::new(StatusCode::TOO_MANY_REQUESTS, "TooManyRequests", detail).retryable()
+        }
     }
 
     /// The API server did not respond.

@@ -56,6 +56,26 @@ pub enum NotificationOutcome {
     Failed,
 }
 
+/// A limit at which the gateway refuses requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum GatewayLimit {
+    /// `gateway.maxConnections`.
+    Connections,
+    /// The open requests or the connections of one user.
+    User,
+}
+
+impl GatewayLimit {
+    const ALL: [Self; 2] = [Self::Connections, Self::User];
+
+    pub(crate) fn label(self) -> &'static str {
+        match self {
+            Self::Connections => "max-connections",
+            Self::User => "per-user",
+        }
+    }
+}
+
 /// All metrics except the revocation gauges and the build version, which are computed when
 /// rendering.
 #[derive(Debug)]
@@ -67,6 +87,7 @@ pub struct Metrics {
     findings: Counters,
     requests: Counters,
     closed_requests: Counters,
+    limited_requests: Counters,
     notifications: Counters,
     recordings: Counter,
     recording_failures: Counters,
@@ -92,6 +113,7 @@ impl Default for Metrics {
             findings: Counters::new("finding", Finding::ALL.map(Finding::name)),
             requests: Counters::new("outcome", ["answered", "refused", "failed"]),
             closed_requests: Counters::new("reason", AccessDenied::LABELS),
+            limited_requests: Counters::new("limit", GatewayLimit::ALL.map(GatewayLimit::label)),
             recordings: Counter::default(),
             recording_failures: Counters::new("outcome", ["refused", "closed", "continued"]),
             notifications: Counters::new("outcome", ["delivered", "retried", "failed"]),
@@ -160,6 +182,10 @@ impl Metrics {
         if let Some(seconds) = seconds {
             self.latency.observe(seconds);
         }
+    }
+
+    pub fn gateway_limit_reached(&self, limit: GatewayLimit) {
+        self.limited_requests.increment(limit.label());
     }
 
     /// Counts a request that the gateway rejected or failed to serve.
@@ -231,6 +257,14 @@ impl Metrics {
             "gateway_closed_requests",
             help,
             self.closed_requests.family.clone(),
+        );
+
+        let help = "Gateway requests that were refused with status 429, by the limit that was \
+                    reached: gateway.maxConnections, or a user's open requests or connections";
+        registry.register(
+            "gateway_limited_requests",
+            help,
+            self.limited_requests.family.clone(),
         );
 
         let help = "In-flight gateway requests, including watches and shells";

@@ -1,6 +1,7 @@
 //! The limits on connections from clients and to the API server.
 
 use super::*;
+use crate::telemetry::log::capture::CapturedLog;
 
 #[tokio::test]
 async fn only_short_requests_hold_dedicated_slots() {
@@ -59,4 +60,67 @@ async fn enforces_authenticated_connection_limit() {
         [(); MAX_CONNECTIONS + 1].map(|()| connection_with_key(Some(&fixture.key_id)));
     assert!(connections.iter().chain(&connections).all(authenticates));
     assert!(!authenticates(&excess_connection));
+}
+
+/// Asserts that 20 more requests are told to retry, that all are counted, and that 10 are logged.
+async fn assert_reports_limit(
+    fixture: &GatewayFixture,
+    connection: &Connection,
+    label: &str,
+    warning: &str,
+) {
+    let log = CapturedLog::start();
+
+    for _ in 0..20 {
+        let response = get_on(fixture, connection).await;
+        assert_eq!(response.status(), 429);
+        assert_eq!(response.headers()["retry-after"], "1");
+    }
+
+    let app = &fixture.issuer.app;
+    let metrics = app.metrics.render(&app.revocations, NOW);
+    let sample = format!("gatepass_gateway_limited_requests_total{{limit=\"{label}\"}} 20\n");
+    assert!(metrics.contains(&sample), "{metrics}");
+
+    let log = log.text();
+    let is_warning = |line: &&str| line.contains(warning) && line.contains("alice");
+    assert_eq!(log.lines().filter(is_warning).count(), 10, "{log}");
+}
+
+async fn get_on(fixture: &GatewayFixture, connection: &Connection) -> Response {
+    let token = format!("Bearer {}", fixture.gateway_token);
+    let request = Request::get("/api/v1/pods").header("authorization", token);
+    fixture
+        .send_on(request, connection.clone(), Body::empty())
+        .await
+}
+
+#[tokio::test]
+async fn reports_the_connection_limit_and_asks_for_a_retry() {
+    let fixture = GatewayFixture::with_connection_limit(sudo::issuer(), 1, |_| Router::new()).await;
+    let [first, second] = [(); 2].map(|()| connection_with_key(Some(&fixture.key_id)));
+    assert_eq!(get_on(&fixture, &first).await.status(), 200);
+
+    let warning = "gateway.maxConnections";
+    assert_reports_limit(&fixture, &second, "max-connections", warning).await;
+
+    drop(first);
+    assert_eq!(get_on(&fixture, &second).await.status(), 200);
+}
+
+#[tokio::test]
+async fn reports_the_user_limit_and_asks_for_a_retry() {
+    let routes = Router::new().route("/api/v1/pods", get(async || "{}"));
+    let fixture = GatewayFixture::with_api_routes(|_| routes).await;
+    let connection = connection_with_key(Some(&fixture.key_id));
+    let mut unread_responses = Vec::new();
+    for _ in 0..1000 {
+        unread_responses.push(get_on(&fixture, &connection).await);
+    }
+
+    let warning = "its user has reached the limit";
+    assert_reports_limit(&fixture, &connection, "per-user", warning).await;
+
+    unread_responses.pop();
+    assert_eq!(get_on(&fixture, &connection).await.status(), 200);
 }

@@ -1,0 +1,34 @@
+//! Tells operators that the gateway refuses requests at one of its limits. Clients retry such
+//! requests, so their users may notice only a delay.
+
+use gatepass_core::flows::credential::GatewayCredential;
+
+use super::Rejection;
+use crate::app::App;
+use crate::telemetry::metrics::GatewayLimit;
+
+/// Does nothing if the rejection has another cause.
+pub(super) fn report(app: &App, credential: &GatewayCredential, rejection: &Rejection) {
+    let Some(limit) = rejection.limit else {
+        return;
+    };
+
+    app.metrics.gateway_limit_reached(limit);
+    if !app.may_log(limit.label()) {
+        return;
+    }
+
+    let user = &credential.identity.username;
+    match limit {
+        GatewayLimit::Connections => tracing::warn!(
+            user,
+            "refused a request, because this replica has reached the limit of \
+             gateway.maxConnections; raise it, or add replicas"
+        ),
+        GatewayLimit::User => tracing::warn!(
+            user,
+            "refused a request, because its user has reached the limit of open requests or \
+             connections; if several jobs share this identity, give each its own"
+        ),
+    }
+}
