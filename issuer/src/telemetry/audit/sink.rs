@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::num::NonZeroU64;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Duration;
 
@@ -78,6 +78,8 @@ pub struct AuditLog {
     pub lost: Counter,
     /// Counts the reads of Secrets that did not fit in the queue.
     pub dropped_reads: Counter,
+    /// Whether a best-effort record was dropped since their part of the queue was last empty.
+    is_dropping: Arc<AtomicBool>,
 }
 
 impl AuditLog {
@@ -105,6 +107,7 @@ impl AuditLog {
                 rate_limiter: Arc::default(),
                 lost,
                 dropped_reads: Counter::default(),
+                is_dropping: Arc::default(),
             },
             writer,
         ))
@@ -135,12 +138,19 @@ impl AuditLog {
     /// Like [`Self::record_best_effort`]. The records share one place in the queue, so that a large
     /// number of them neither overflows it nor displaces other records.
     pub fn record_all_best_effort(&self, records: &[Record<'_>]) {
+        if self.best_effort_slots.available_permits() == MAX_BEST_EFFORT {
+            self.is_dropping.store(false, Ordering::Relaxed);
+        }
+
         if self.try_queue(&self.best_effort_slots, records).is_err() {
             self.lost.inc_by(records.len() as u64);
-            tracing::warn!(
-                "an audit record was dropped: the queue is full; check that audit.file is not on a \
-                 slow or blocked device"
-            );
+            if !self.is_dropping.swap(true, Ordering::Relaxed) {
+                tracing::warn!(
+                    "an audit record was dropped: the queue is full; check that audit.file is not \
+                     on a slow or blocked device. gatepass_audit_records_lost_total counts this \
+                     record and further ones"
+                );
+            }
         }
     }
 
