@@ -127,9 +127,10 @@ async fn known_revocation_applies_with_an_old_cache() {
     emergency.watch(&[]).await;
     let record = emergency.fixture.take_records().await.pop().unwrap();
     let spec = json!({"target": {"credentialId": record["credentialId"]}});
-    let revocation = ValidRevocation::new(&serde_json::from_value(spec).unwrap(), Some(NOW));
+    let spec = serde_json::from_value(spec).unwrap();
+    let revocation = ValidRevocation::new(&spec, Some(NOW)).unwrap();
     let revocations = &emergency.fixture.issuer.app.revocations;
-    revocations.update(|view| view.insert("session", &revocation.unwrap()));
+    revocations.update(|view| view.insert("session", &revocation));
 
     emergency.disconnect_watch();
     emergency.set_cache_age(600);
