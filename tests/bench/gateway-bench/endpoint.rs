@@ -3,6 +3,7 @@
 use std::process::Command;
 use std::sync::Arc;
 
+use axum::BoxError;
 use axum::body::Body;
 use axum::http::{Request, Response};
 use harness::client::machine::Machine;
@@ -92,34 +93,40 @@ impl Endpoint {
     }
 
     pub(crate) fn connect(&self, protocol: Protocol) -> Connection {
+        let connection = runtime().block_on(self.dial(protocol));
+        connection.expect("the server accepts the connection")
+    }
+
+    /// Like `connect`, but the caller's runtime drives the connection.
+    pub(crate) async fn dial(&self, protocol: Protocol) -> Result<Connection, BoxError> {
         let mut config = client_config(&self.ca, self.identity.as_ref());
         if protocol == Protocol::Http2 {
             config.alpn_protocols = vec![b"h2".to_vec()];
         }
-        let sender = runtime().block_on(async {
-            let tcp = TcpStream::connect(("127.0.0.1", self.port)).await?;
-            tcp.set_nodelay(true)?;
-            let tls = TlsConnector::from(Arc::new(config));
-            let tls = TokioIo::new(tls.connect("localhost".try_into()?, tcp).await?);
-            Ok::<_, axum::BoxError>(if protocol == Protocol::Http2 {
-                // Use the same flow-control windows as Go's client.
-                let (sender, connection) = http2::Builder::new(TokioExecutor::new())
-                    .initial_stream_window_size(4 << 20)
-                    .initial_connection_window_size(1 << 30)
-                    .handshake(tls)
-                    .await?;
-                tokio::spawn(connection);
-                Sender::Http2(sender)
-            } else {
-                let (sender, connection) = http1::handshake(tls).await?;
-                tokio::spawn(connection);
-                Sender::Http1(sender)
-            })
-        });
-        Connection {
-            sender: sender.expect("the server accepts the connection"),
+
+        let tcp = TcpStream::connect(("127.0.0.1", self.port)).await?;
+        tcp.set_nodelay(true)?;
+        let tls = TlsConnector::from(Arc::new(config));
+        let tls = TokioIo::new(tls.connect("localhost".try_into()?, tcp).await?);
+
+        let sender = if protocol == Protocol::Http2 {
+            // Use the same flow-control windows as Go's client.
+            let (sender, connection) = http2::Builder::new(TokioExecutor::new())
+                .initial_stream_window_size(4 << 20)
+                .initial_connection_window_size(1 << 30)
+                .handshake(tls)
+                .await?;
+            tokio::spawn(connection);
+            Sender::Http2(sender)
+        } else {
+            let (sender, connection) = http1::handshake(tls).await?;
+            tokio::spawn(connection);
+            Sender::Http1(sender)
+        };
+        Ok(Connection {
+            sender,
             token: self.token.clone(),
-        }
+        })
     }
 
     pub(crate) fn connect_all(&self, protocol: Protocol, clients: usize) -> Connections {
@@ -211,28 +218,30 @@ impl Connections {
 impl Connection {
     /// Sends a GET request for `path` under the pods collection, without reading the response body.
     pub(crate) fn open(&mut self, path: &str) -> Response<Incoming> {
+        let response = runtime().block_on(self.send(path));
+        response.expect("the server responds")
+    }
+
+    /// Like `open`, for use inside a runtime.
+    pub(crate) async fn send(&mut self, path: &str) -> Result<Response<Incoming>, BoxError> {
         let mut request = Request::builder();
         if let Some(token) = &self.token {
             request = request.header("authorization", token);
         }
-        let response = runtime().block_on(async {
-            match &mut self.sender {
-                Sender::Http2(sender) => {
-                    let request = request.uri(format!("https://localhost{PODS}{path}"));
-                    Ok(sender.send_request(request.body(Body::empty())?).await?)
-                }
-                Sender::Http1(sender) => {
-                    let request = request
-                        .uri(format!("{PODS}{path}"))
-                        .header("host", "localhost");
-                    sender.ready().await?;
-                    Ok::<_, axum::BoxError>(
-                        sender.send_request(request.body(Body::empty())?).await?,
-                    )
-                }
+
+        match &mut self.sender {
+            Sender::Http2(sender) => {
+                let request = request.uri(format!("https://localhost{PODS}{path}"));
+                Ok(sender.send_request(request.body(Body::empty())?).await?)
             }
-        });
-        response.expect("the server responds")
+            Sender::Http1(sender) => {
+                let request = request
+                    .uri(format!("{PODS}{path}"))
+                    .header("host", "localhost");
+                sender.ready().await?;
+                Ok(sender.send_request(request.body(Body::empty())?).await?)
+            }
+        }
     }
 
     /// Like `open`, but reads the body. Returns its length.
@@ -250,7 +259,7 @@ impl Connection {
         bytes
     }
 
-    fn watch(&mut self) -> Response<Incoming> {
+    pub(crate) fn watch(&mut self) -> Response<Incoming> {
         let response = self.open("?watch=true&resourceVersion=0");
         assert_eq!(response.status(), 200);
         response

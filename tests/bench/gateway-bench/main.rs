@@ -1,6 +1,7 @@
 //! Part of `make bench`: measures the gateway's overhead. `gateway-bench PART…` runs only the named
 //! [`PARTS`].
 
+mod cgroup;
 mod comparison;
 mod cost;
 mod distant;
@@ -8,6 +9,7 @@ mod endpoint;
 mod neighbors;
 mod proxies;
 mod scaling;
+mod vpn_drop;
 
 use std::io;
 use std::process::ExitCode;
@@ -25,7 +27,7 @@ use serde_json::json;
 type Part = fn(&World) -> io::Result<()>;
 
 /// Each part gets its own API server and issuer.
-const PARTS: [(&str, Part); 12] = [
+const PARTS: [(&str, Part); 13] = [
     ("beside", comparison::direct_access_and_proxies),
     ("distant", distant::requests),
     ("streaming", cost::streaming),
@@ -38,6 +40,7 @@ const PARTS: [(&str, Part); 12] = [
     ("revocations", scaling::revocations),
     ("groups", scaling::groups),
     ("kubectls", scaling::kubectls),
+    ("vpn-drop", vpn_drop::measure),
 ];
 const PODS: &str = "/api/v1/namespaces/default/pods";
 static DIRS: TestDirs = TestDirs::new("gateway-bench");
