@@ -9,3 +9,4 @@ mod failures;
 mod nanoidp;
 mod pipelines;
 mod providers;
+mod second_factor;

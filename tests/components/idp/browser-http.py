@@ -5,12 +5,13 @@ loopback redirect to its listener. Standard library only; talks to URL's host, l
   browser-http.py [--user alice] [--password alice-pw] [--ca ca.crt] [--deny] URL
 
 Exit 0 when the last page is a success; prints one JSON line: {"steps":[…],"final":…,"status":…,"ms":…}.
-Environment defaults: IDP_USER, IDP_PASSWORD, IDP_CA.
+Environment defaults: IDP_USER, IDP_PASSWORD, IDP_CA, IDP_COOKIES, IDP_TOTP_SECRET.
 """
 
 from __future__ import annotations
 
 import argparse
+import hmac
 import html.parser
 import http.client
 import http.cookiejar
@@ -28,6 +29,8 @@ parser = argparse.ArgumentParser()
 parser.add_argument("--user", default=os.environ.get("IDP_USER", "alice"))
 parser.add_argument("--password", default=os.environ.get("IDP_PASSWORD"))
 parser.add_argument("--ca", default=os.environ.get("IDP_CA"))
+parser.add_argument("--cookies", default=os.environ.get("IDP_COOKIES"), help="a file that keeps cookies between runs")
+parser.add_argument("--totp-secret", default=os.environ.get("IDP_TOTP_SECRET"))
 parser.add_argument("--deny", action="store_true", help="press the deny/abort button on the consent page")
 parser.add_argument("--no-deliver", action="store_true", help="print the loopback redirect instead of requesting it")
 parser.add_argument("--max", type=int, default=25)
@@ -90,7 +93,9 @@ class NoRedirect(urllib.request.HTTPRedirectHandler):
 
 
 ctx = ssl.create_default_context(cafile=args.ca)
-jar = http.cookiejar.CookieJar()
+jar = http.cookiejar.LWPCookieJar(args.cookies)
+if args.cookies and os.path.exists(args.cookies):
+    jar.load(ignore_discard=True)
 opener = urllib.request.build_opener(
     urllib.request.ProxyHandler({}),
     NoRedirect,
@@ -119,7 +124,17 @@ def fetch(url: str, data: bytes | None = None, referer: str | None = None) -> tu
         response = opener.open(request, timeout=30)
     except urllib.error.HTTPError as error:
         response = error
+    if args.cookies:
+        jar.save(ignore_discard=True)
     return response.status, response.headers, response.read().decode("utf-8", "replace")
+
+
+def one_time_code(secret: str) -> str:
+    """The current code of an authenticator app (RFC 6238)."""
+    digest = hmac.digest(secret.encode(), (int(time.time()) // 30).to_bytes(8, "big"), "sha1")
+    offset = digest[-1] & 0xF
+    number = int.from_bytes(digest[offset : offset + 4], "big") & 0x7FFFFFFF
+    return f"{number % 1_000_000:06}"
 
 
 def finish(code: int, **result: object) -> None:
@@ -172,8 +187,15 @@ for _ in range(args.max):
         login_attempts += 1
         if login_attempts > (2 if not password_fields else 3):
             finish(1, final=url, status=status, body="login refused")
+    values = {name: value for name, value, _field_type in form["fields"]}
+    if "otp" in values and not args.totp_secret:
+        finish(1, final=url, status=status, body="a one-time code is required")
     fields = []
     for name, value, field_type in form["fields"]:
+        if name == "otp":
+            value = one_time_code(args.totp_secret)
+        elif name == "totp":  # Keycloak offers to enroll a device
+            value = one_time_code(values["totpSecret"])
         fields.append((name, password if name in password_fields else args.user if name in username_fields else value))
     buttons = [button for button in form["buttons"] if is_deny_button(button) == args.deny] or form["buttons"]
     if buttons and buttons[0]["name"]:

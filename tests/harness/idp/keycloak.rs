@@ -1,5 +1,7 @@
 //! A real Keycloak with an in-memory database.
 
+mod step_up;
+
 use std::ops::Deref;
 use std::path::Path;
 use std::process::Command;
@@ -33,6 +35,10 @@ impl Keycloak {
     /// Starts Keycloak in `dir`. Each of the `users` is in the group `/dev`, except that a user
     /// named `partner` is in `/partners/dev`. The IDs of the users and of `/dev` are their names.
     pub fn start(dir: &Path, users: &[&str]) -> Self {
+        Self::with_realm(dir, &realm(users))
+    }
+
+    fn with_realm(dir: &Path, realm: &Value) -> Self {
         std::fs::create_dir_all(dir).expect("the test directory is writable");
         let test_ca = TestCa::new("Keycloak");
         test_ca.server().write(dir, "tls");
@@ -71,7 +77,7 @@ impl Keycloak {
             "Keycloak is ready (see idp.log)",
             || server.admin_token(),
         );
-        server.admin("POST", "", &realm(users));
+        server.admin("POST", "", realm);
         server
     }
 
