@@ -541,6 +541,21 @@ fn required_claims_are_enforced_or_refused() {
 
 #[test]
 #[ignore = "chart: needs Helm"]
+fn production_values_take_effect() {
+    let text = fs::read_to_string(root().join("deploy/production-values.yaml"));
+    let values: Value = serde_saphyr::from_str(&text.expect("the file exists")).expect("YAML");
+
+    let rendered = Rendered::new(&values);
+
+    let config = rendered.config();
+    assert_eq!(config["keyRotation"]["interval"], "90d");
+    assert_eq!(config["gateway"]["streams"]["requireRenewal"], true);
+    assert_eq!(rendered.get("Deployment")["spec"]["replicas"], 2);
+    assert!(rendered.get("PrometheusRule").is_object());
+}
+
+#[test]
+#[ignore = "chart: needs Helm"]
 fn values_for_gke_and_aks_reach_the_service() {
     for example in &code_blocks("docs/gke-and-aks.md", "yaml")[..2] {
         let values: Value = serde_saphyr::from_str(example).expect("YAML");
