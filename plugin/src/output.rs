@@ -37,9 +37,24 @@ pub fn table<const N: usize>(
     rows: impl Iterator<Item = [String; N]>,
     out: &mut impl Write,
 ) -> io::Result<()> {
-    let rows = Vec::from_iter(rows.map(|row| row.map(cell)));
     let screen = Screen::stdout().unwrap_or_default();
-    write!(out, "{}", screen.table(&header, &rows, COLUMN_GAP))
+    write!(out, "{}", format_table(header, rows, screen))
+}
+
+pub fn format_table<const N: usize>(
+    header: [&str; N],
+    rows: impl Iterator<Item = [String; N]>,
+    screen: Screen,
+) -> String {
+    let rows = Vec::from_iter(rows.map(|row| row.map(cell)));
+    screen.table(&header, &rows, COLUMN_GAP)
+}
+
+/// Renders a table at 80 and at 120 columns, for a snapshot.
+#[cfg(test)]
+pub fn at_common_widths(render: impl Fn(Screen) -> String) -> String {
+    let tables = [80, 120].map(|columns| render(Screen::with_columns(columns)));
+    tables.join("\n")
 }
 
 /// Escapes a value for [`Screen::table`].

@@ -29,6 +29,7 @@ use export::{Exporter, raw_stream};
 use filter::Conditions;
 use gatepass_core::timestamp::Timestamp;
 use gatepass_escape::sanitize;
+use gatepass_terminal::Screen;
 use gatepass_terminal::wait::pause_notices;
 use playback::Playback;
 use search::{CHECKED_SEGMENTS, Search};
@@ -152,7 +153,8 @@ async fn list(
     match format {
         ListFormat::Json => writeln!(console.out, "{}", terminal::json(sessions))?,
         ListFormat::Table if !sessions.is_empty() => {
-            write!(console.out, "{}", summary::table(sessions))?
+            let screen = Screen::stdout().unwrap_or_default();
+            write!(console.out, "{}", summary::table(sessions, screen))?
         }
         ListFormat::Table if found.unreadable == 0 => {
             writeln!(console.err, "No recordings found.")?

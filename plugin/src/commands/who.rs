@@ -104,3 +104,56 @@ fn session_cells(session: &ActiveSession) -> [String; 5] {
 fn refusal_cells(refusal: &Refused) -> [String; 4] {
     [&refusal.user, &refusal.time, &refusal.from, &refusal.why].map(String::clone)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::output::{at_common_widths, format_table, prepend};
+
+    const USERS: [&str; 2] = ["bob@example.com", "jonathan.baker@example.com"];
+    const TIME: &str = "2027-01-01T09:15:00Z";
+
+    /// The table for one cluster, and then the table for a fleet, which has `M` columns.
+    fn tables<const N: usize, const M: usize>(header: [&str; N], rows: &[[String; N]]) -> String {
+        let one_cluster =
+            at_common_widths(|screen| format_table(header, rows.iter().cloned(), screen));
+        let fleet = at_common_widths(|screen| {
+            let rows = rows
+                .iter()
+                .map(|row| prepend("prod-eu-west-1".into(), row.clone()));
+            format_table::<M>(prepend("CLUSTER", header), rows, screen)
+        });
+        format!("{one_cluster}\n{fleet}")
+    }
+
+    #[test]
+    fn each_session_names_its_user() {
+        let rows = USERS.map(|user| {
+            session_cells(&ActiveSession {
+                user: user.into(),
+                session: "s".into(),
+                by: "kubectl".into(),
+                since: TIME.into(),
+                last_seen: TIME.into(),
+                from: vec!["203.0.113.17".into()],
+                open: vec!["/api/v1/namespaces/shop/pods/web/exec".into()],
+            })
+        });
+
+        insta::assert_snapshot!("sessions", tables::<5, 6>(SESSION_HEADER, &rows));
+    }
+
+    #[test]
+    fn each_refusal_names_its_user() {
+        let rows = USERS.map(|user| {
+            refusal_cells(&Refused {
+                time: TIME.into(),
+                user: user.into(),
+                from: "203.0.113.17".into(),
+                why: "access was revoked: left the company".into(),
+            })
+        });
+
+        insta::assert_snapshot!("refusals", tables::<4, 5>(REFUSAL_HEADER, &rows));
+    }
+}

@@ -233,9 +233,13 @@ pub fn print_outcomes<'a, T: 'a>(
     out: &mut impl Write,
 ) -> io::Result<()> {
     let screen = Screen::stdout().unwrap_or_default();
+    write!(out, "{}", outcome_table(rows, screen))
+}
+
+fn outcome_table<'a, T: 'a>(rows: impl IntoIterator<Item = &'a Row<T>>, screen: Screen) -> String {
     let rows = Vec::from_iter(rows.into_iter().map(|row| outcome_cells(row, screen)));
     let header = ["CLUSTER", "OUTCOME", "TIME", "MESSAGE"];
-    write!(out, "{}", screen.table(&header, &rows, COLUMN_GAP))
+    screen.table(&header, &rows, COLUMN_GAP)
 }
 
 fn outcome_cells<T>(row: &Row<T>, screen: Screen) -> [String; 4] {
@@ -417,6 +421,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::output::at_common_widths;
 
     fn receipt(replies: Vec<(&str, Reply<()>)>) -> Receipt<()> {
         let command = CommandLine::new("revoke")
@@ -507,6 +512,24 @@ mod tests {
         assert!(
             retry.contains(r#" --contexts="a,b" --contexts='$(c)' "#),
             "{retry}"
+        );
+    }
+
+    #[test]
+    fn each_outcome_names_its_cluster() {
+        let message = "erin.miller@example.com may not create revocations";
+        let rows = [
+            ("prod-eu-west-1", Reply::new(Outcome::Revoked, ())),
+            (
+                "staging",
+                Reply::failure(Outcome::Forbidden, message.into(), None),
+            ),
+        ]
+        .map(|(name, reply)| Row::new(name, None, reply, OffsetDateTime::UNIX_EPOCH));
+
+        insta::assert_snapshot!(
+            "outcomes",
+            at_common_widths(|screen| outcome_table(&rows, screen))
         );
     }
 }

@@ -110,12 +110,11 @@ impl Summary {
     }
 }
 
-pub(super) fn table(sessions: &[Summary]) -> String {
+pub(super) fn table(sessions: &[Summary], screen: Screen) -> String {
     let headings = [
         "ID", "DURATION", "USER", "POD", "RESULT", "ROLE", "REASON", "COMMAND",
     ];
     let rows = Vec::from_iter(sessions.iter().map(Summary::row));
-    let screen = Screen::stdout().unwrap_or_default();
     screen.table(&headings, &rows, 2)
 }
 
@@ -200,4 +199,37 @@ fn command_label(session: &Metadata) -> String {
         .iter()
         .map(|word| argument(word, &format!("{word:?}")));
     quoted.collect::<Vec<_>>().join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn summary(username: &str) -> Summary {
+        Summary {
+            id: "2026-03-17T091500Z-5f2c81d0a7b3".parse().unwrap(),
+            time: 0.0,
+            has_gaps: false,
+            metadata: Metadata {
+                username: username.into(),
+                namespace: "shop".into(),
+                pod: "payments-7d9f8-x".into(),
+                command: Some(vec!["sh".into()]),
+                ..Metadata::default()
+            },
+            started: String::new(),
+            seconds: 252,
+            end: None,
+            problems: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn each_row_names_its_user() {
+        let sessions = ["bob@example.com", "jonathan.baker@example.com"].map(summary);
+
+        let tables = [80, 120].map(|columns| table(&sessions, Screen::with_columns(columns)));
+
+        insta::assert_snapshot!("list", tables.join("\n"));
+    }
 }

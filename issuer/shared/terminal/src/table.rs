@@ -8,6 +8,20 @@ pub const EMPTY_CELL: &str = "-";
 /// The width of a column. It is `None` if there is no room for any of the column's cells.
 type Width = Option<usize>;
 
+/// The titles of the columns that say whom a row is about.
+const NAME_TITLES: [&str; 3] = ["USER", "TARGET", "REFUSED"];
+
+/// The order in which cells get room. Cells of equal priority get it from left to right.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Priority {
+    /// A cell under one of the [`NAME_TITLES`], unless it would take more than half of the screen.
+    Name,
+    /// The narrowest cell of a column. A long cell then cannot take the room that other rows need.
+    Narrowest,
+    /// The cost is the cell's width, plus the padding that it adds to the narrowest one.
+    Wider { cost: usize },
+}
+
 impl Screen {
     /// Aligns a table, with at least `gap` spaces between columns. If the table is wider than the
     /// screen, its long cells move below their rows, with their titles, so nothing is cut. A long
@@ -40,8 +54,7 @@ impl Screen {
         table
     }
 
-    /// Widens the columns for one cell after another, as far as the screen has room. Short cells
-    /// come first, so that a long one cannot take the room that other rows need.
+    /// Widens the columns for one cell after another, as far as the screen has room.
     fn column_widths(
         self,
         titles: &[&str],
@@ -59,14 +72,25 @@ impl Screen {
                 widths[0] = Some(narrowest);
             }
 
-            // A cell also costs the padding that it adds to the narrowest one. An unusually long
-            // cell then moves before a column of timestamps does.
-            cells.extend(needed.map(|width| (width + (width - narrowest), column, width)));
+            // A cell of the first column needs no priority, because it never moves below its row.
+            let has_names = column > 0 && NAME_TITLES.contains(title);
+            cells.extend(needed.map(|width| {
+                let priority = if has_names && width <= self.columns / 2 {
+                    Priority::Name
+                } else if width == narrowest {
+                    Priority::Narrowest
+                } else {
+                    let cost = width + (width - narrowest);
+                    Priority::Wider { cost }
+                };
+                (priority, column, width)
+            }));
         }
         cells.sort_unstable();
 
-        for (_cost, column, width) in cells {
-            let previous = widths[column].replace(width);
+        for (_priority, column, width) in cells {
+            let previous = widths[column];
+            widths[column] = previous.max(Some(width));
             let total: usize = widths.iter().flatten().map(|width| width + gap).sum();
             if !self.fits(total - gap) {
                 widths[column] = previous;
@@ -128,8 +152,8 @@ mod tests {
     #[test]
     fn column_moves_if_its_title_would_cross_the_edge() {
         assert_eq!(
-            table(11),
-            "USER  ID\n山田  1\n  WHY: left\n    the\n    company\nbob   -\n  WHY: lost\n"
+            table(13),
+            "USER  WHY\n山田\n  WHY: left\n    the\n    company\n  ID: 1\nbob   lost\n"
         );
     }
 
@@ -171,6 +195,42 @@ mod tests {
                 assert!(first_row.split_whitespace().eq(&short_row), "{table}");
                 assert!(table.contains(&rows[1][column]), "{table}");
             }
+        }
+    }
+
+    #[test]
+    fn columns_get_room_from_the_left() {
+        let rows = [["1", "shop/payments", "exit 0", "admin"].map(String::from)];
+
+        let table = Screen::with_columns(20).table(&["ID", "POD", "RESULT", "ROLE"], &rows, 2);
+
+        assert_eq!(
+            table,
+            "ID  POD\n1   shop/payments\n  RESULT: exit 0\n  ROLE: admin\n"
+        );
+    }
+
+    #[test]
+    fn names_of_any_length_up_to_half_the_screen_stay_in_their_rows() {
+        for (title, length) in NAME_TITLES
+            .iter()
+            .flat_map(|title| (4..=40).map(move |n| (title, n)))
+        {
+            let name = "x".repeat(length);
+            let row = |name: &str| {
+                [
+                    "1",
+                    "2027-01-01T00:00:00Z",
+                    name,
+                    "left the company in March",
+                ]
+                .map(String::from)
+            };
+
+            let titles = ["ID", "SINCE", title, "WHY"];
+            let table = Screen::with_columns(80).table(&titles, &[row(&name), row("bob")], 2);
+
+            assert!(table.lines().nth(1).unwrap().contains(&name), "{table}");
         }
     }
 

@@ -121,6 +121,7 @@ mod tests {
     use time::macros::datetime;
 
     use super::*;
+    use crate::output::at_common_widths;
 
     fn object(name: &str, target: &Value, is_block: bool, reason: &str) -> Value {
         json!({
@@ -209,5 +210,22 @@ mod tests {
         let table = table(Some(text), &objects, 200);
 
         assert_eq!(table.matches(r"\u{1b}\u{a}").count(), 4, "{table}");
+    }
+
+    #[test]
+    fn each_row_names_its_target() {
+        let objects = [
+            ("user-dczauuva", json!({"user": "erin.miller@example.com"})),
+            (
+                "user-q7vmx2ka",
+                json!({"user": "jonathan.baker@example.com"}),
+            ),
+            ("group-m4tzr6pe", json!({"group": "dev"})),
+        ]
+        .map(|(name, target)| object(name, &target, true, "left the company"));
+        let render = |cluster| at_common_widths(|screen| table(cluster, &objects, screen.columns));
+
+        insta::assert_snapshot!("one_cluster", render(None));
+        insta::assert_snapshot!("fleet", render(Some("prod-eu-west-1")));
     }
 }

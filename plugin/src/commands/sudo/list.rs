@@ -97,3 +97,51 @@ async fn try_fetch(ctx: &AuthContext<'_>, batch: &Batch) -> Result<Vec<SudoReque
     }
     with_session(ctx, request).await
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::output::{at_common_widths, format_table, prepend};
+
+    fn request(id: &str, user: &str, state: &str, approved_by: &[&str]) -> SudoRequest {
+        let request = json!({
+            "id": id,
+            "user": user,
+            "session": "s",
+            "role": "admin",
+            "reason": "INC-4711",
+            "seconds": 1800,
+            "state": state,
+            "asked": "2027-01-01T09:15:00Z",
+            "approvers": ["sre"],
+            "needed": 1,
+            "approvedBy": approved_by,
+        });
+        serde_json::from_value(request).unwrap()
+    }
+
+    #[test]
+    fn each_row_names_its_user() {
+        let requests = [
+            request(
+                "dczauuva",
+                "bob@example.com",
+                "granted",
+                &["erin.miller@example.com"],
+            ),
+            request("q7vmx2ka", "jonathan.baker@example.com", "waiting", &[]),
+        ];
+        let rows = || requests.iter().map(cells);
+
+        let one_cluster = at_common_widths(|screen| format_table(HEADER, rows(), screen));
+        let fleet = at_common_widths(|screen| {
+            let rows = rows().map(|row| prepend("prod-eu-west-1".into(), row));
+            format_table::<9>(prepend("CLUSTER", HEADER), rows, screen)
+        });
+
+        insta::assert_snapshot!("one_cluster", one_cluster);
+        insta::assert_snapshot!("fleet", fleet);
+    }
+}

@@ -258,3 +258,37 @@ impl SetupReport<'_> {
         lines.join("\n")
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::output::at_common_widths;
+
+    fn row(name: &str) -> PlanRow {
+        let mut pins = Pins::default();
+        pins.ca = Some(SYSTEM_CAS.into());
+        pins.api_server = Some(format!("https://{name}.example.com"));
+        pins.identity_provider = Some("https://idp.example.com".into());
+
+        PlanRow {
+            url: pins.api_server.clone(),
+            pins: Some(pins),
+            ..PlanRow::new(name, Action::Update, Labels::default())
+        }
+    }
+
+    #[test]
+    fn each_row_names_its_context() {
+        let report = SetupReport {
+            source: "fleet.yaml",
+            dry_run: true,
+            applied: false,
+            files: Vec::new(),
+            clusters: &["prod-eu-west-1", "staging"].map(row),
+        };
+
+        let summaries = at_common_widths(|screen| report.summary(Some(screen)) + "\n");
+
+        insta::assert_snapshot!("plan", summaries);
+    }
+}
