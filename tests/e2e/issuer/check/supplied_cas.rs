@@ -156,7 +156,7 @@ fn passphrase_is_named_for_every_key() {
 fn serving_ca_fails_if_clients_would_reject_its_certificate() {
     let dir = init("serving");
     edit(&dir, |config| config["gateway"] = json!({}));
-    let permits_upn = format!("nameConstraints=critical,permitted;DNS:localhost,permitted;{UPN}");
+    let permits_upn = format!("{NAME_CONSTRAINTS},permitted;DNS:localhost,permitted;{UPN}");
     let excludes_upn = format!("nameConstraints=critical,excluded;{UPN}");
     let only_upn = format!("subjectAltName=critical,{UPN}");
     let cases: [(&str, &[&str], &str); 12] = [
