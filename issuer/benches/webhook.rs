@@ -22,7 +22,7 @@ use gatepass_issuer::config::{RuntimeConfig, Webhooks};
 use gatepass_issuer::kubernetes::store::{self, Store};
 use gatepass_issuer::oidc::jwks::JwksSources;
 use gatepass_issuer::routes::webhooks_router;
-use gatepass_issuer::server::{self, Limits};
+use gatepass_issuer::server::{self, Limits, ListenerRole};
 use gatepass_issuer::telemetry::audit::AuditLog;
 use gatepass_issuer::workers::Workers;
 use rustls::pki_types::pem::PemObject;
@@ -273,8 +273,7 @@ fn spawn_server(router: Router, webhooks: &Webhooks) -> std::net::SocketAddr {
     let tls = Arc::new(ArcSwap::new(Arc::clone(&webhooks.tls)));
     let limits = Limits {
         max_connections: 1024,
-        evicts_unauthenticated: false,
-        serves_webhooks: true,
+        role: ListenerRole::Webhooks,
         handshake_timeout: Duration::from_secs(10),
         header_timeout: Duration::from_secs(60),
         max_connection_age: Duration::from_secs(3600),

@@ -13,7 +13,8 @@
 //! | `access_review` | asks the API server about permissions |
 //! | `headers` | header filtering and the impersonation headers |
 //! | `registry` | tracks, limits and closes open requests |
-//! | `shell_closer` | tells the user why a shell is closed |
+//! | `ending` | decides how a closed request ends |
+//! | `shell_closer`, `watch_closer` | tells the user why a shell or a watch is closed |
 //! | `open_request`, `refusals`, `break_glass` | audit records, metrics and findings |
 //! | `recording` | records `exec` and `attach` |
 //! | `upload` | tells a client's failed upload from a failure of the API server |
@@ -24,6 +25,7 @@ mod break_glass;
 pub(crate) mod cookie;
 mod credential_source;
 mod delegation;
+mod ending;
 mod headers;
 mod impersonation;
 mod open_request;
@@ -68,7 +70,7 @@ use tokio::time::{interval, timeout};
 use crate::app::App;
 use crate::https::error_chain;
 use crate::kubernetes::api_server::{ApiServer, was_not_sent};
-use crate::server::{Connection, RemoteAddr};
+use crate::server::{Connection, RemoteAddr, UserSlot};
 
 /// Timeout for access reviews that the gateway sends to the API server.
 const REVIEW_TIMEOUT: Duration = Duration::from_secs(10);
@@ -188,11 +190,11 @@ impl Gateway {
 
         // Register the request before anything reaches the API server, so that access reviews also
         // count against the user's limit and are cancelled by a revocation.
-        let cancel_handle = connection.cancel_handle().clone();
+        let handle = connection.handle().clone();
         let now = (self.app.clock)();
         let (registration, denial) =
             self.registry
-                .add(Arc::clone(&credential), cancel_handle, stream_path, now)?;
+                .add(Arc::clone(&credential), handle, stream_path, now)?;
         let open_request =
             OpenRequest::new(Arc::clone(&self), registration, &request, &info, remote);
 
@@ -285,9 +287,9 @@ impl Gateway {
         connection: &Connection,
         credential: &Arc<GatewayCredential>,
     ) -> Result<(), Rejection> {
-        if !connection.cancel_handle().is_authenticated() {
+        if !connection.handle().usage().is_authenticated() {
             let user_slot = if connection.is_shared() {
-                Arc::default()
+                UserSlot::default()
             } else {
                 self.registry.count_connection(credential)?
             };
@@ -301,7 +303,7 @@ impl Gateway {
             connection.reassign_user_slot(|| self.registry.count_shared_connection(credential));
         }
 
-        connection.cancel_handle().mark_used();
+        connection.handle().usage().mark_used();
         Ok(())
     }
 

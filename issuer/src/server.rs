@@ -1,12 +1,15 @@
 //! Listeners, TLS, proxies in front of them, connection handling, and graceful shutdown.
 
 mod connection;
+mod handle;
 mod handler;
 mod proxies;
 mod proxy_protocol;
+mod socket;
 mod stream_reset;
 mod tls;
 mod unread_body;
+mod usage;
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -18,7 +21,8 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use axum::Router;
-pub use connection::{CancelHandle, Connection};
+pub use connection::{Connection, UserSlot};
+pub use handle::ConnectionHandle;
 pub use handler::WEBHOOK_SHUTDOWN_TIME;
 use handler::{ConnectionHandler, MAX_WIDE_WINDOWS};
 use proxies::BodySlots;
@@ -39,24 +43,32 @@ use crate::workers::Workers;
 /// first request when thousands of clients reconnect after a restart.
 const MIN_EVICTION_AGE: Duration = Duration::from_secs(1);
 
+/// Who a listener's clients are, which decides when it may close their connections.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ListenerRole {
+    /// Anyone can connect. At the connection limit, a new connection evicts the oldest
+    /// unauthenticated one instead of waiting.
+    Public,
+    /// The clients are API servers, which do not retry a webhook call that they send while the
+    /// connection closes. An idle connection stays open for as long as client-go may reuse it, and
+    /// shutdown asks for a retry. The handshake must verify every client.
+    Webhooks,
+    /// The clients are probes and metrics scrapers.
+    Health,
+}
+
 /// Connection limits. Request limits are in [`gatepass_api::limit`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
+    pub role: ListenerRole,
     /// Maximum number of open connections. Further connections wait in the kernel's accept queue.
     /// Once a connection has [authenticated](Connection::mark_authenticated), it counts against the
     /// gateway's limit instead.
     pub max_connections: usize,
-    /// Whether a new connection evicts the oldest unauthenticated one, instead of waiting, when
-    /// `max_connections` is reached.
-    pub evicts_unauthenticated: bool,
-    /// Whether the clients are API servers, which do not retry a webhook call that they send while
-    /// the connection closes. An idle connection then stays open for as long as client-go may reuse
-    /// it, and shutdown asks for a retry. Set this only if the handshake verifies every client.
-    pub serves_webhooks: bool,
     pub handshake_timeout: Duration,
     /// Timeout for reading request headers, which is also the idle timeout between requests.
     /// Connections that use the gateway or come from a TLS-terminating proxy may get longer
-    /// timeouts, as do all connections with `serves_webhooks`.
+    /// timeouts, as do those of [`ListenerRole::Webhooks`].
     pub header_timeout: Duration,
     /// Maximum lifetime of a connection, unless it has authenticated or comes from a
     /// TLS-terminating proxy. When it is reached, requests in flight get `shutdown_timeout` to
@@ -186,7 +198,7 @@ struct Acceptor {
     connections: JoinSet<()>,
     /// Eviction candidates with their start times, oldest first. Some may have closed or
     /// authenticated since.
-    eviction_queue: VecDeque<(Instant, CancelHandle)>,
+    eviction_queue: VecDeque<(Instant, ConnectionHandle)>,
 }
 
 impl Acceptor {
@@ -196,7 +208,7 @@ impl Acceptor {
             let slot = tokio::select! {
                 biased;
                 slot = slot.as_mut() => slot,
-                () = self.evict_oldest(), if self.handler.limits.evicts_unauthenticated => slot.await,
+                () = self.evict_oldest(), if self.handler.limits.role == ListenerRole::Public => slot.await,
             };
             let Ok(slot) = slot else { return };
             match listener.accept().await {
@@ -215,12 +227,12 @@ impl Acceptor {
     /// out by holding connections open.
     async fn evict_oldest(&mut self) {
         while let Some((accepted_at, oldest)) = self.eviction_queue.front() {
-            if oldest.is_evictable() {
+            if is_evictable(oldest) {
                 tokio::time::sleep_until(*accepted_at + MIN_EVICTION_AGE).await;
             }
             // The connection may have authenticated during the sleep.
             if let Some((_, oldest)) = self.eviction_queue.pop_front()
-                && oldest.is_evictable()
+                && is_evictable(&oldest)
             {
                 return oldest.cancel();
             }
@@ -233,13 +245,13 @@ impl Acceptor {
         remote: SocketAddr,
         slot: OwnedSemaphorePermit,
     ) {
-        let cancel_handle = CancelHandle::default();
+        let handle = ConnectionHandle::default();
         if self.eviction_queue.len() > 2 * self.handler.limits.max_connections {
             self.eviction_queue
-                .retain(|(_, cancel_handle)| cancel_handle.is_evictable());
+                .retain(|(_, handle)| is_evictable(handle));
         }
         self.eviction_queue
-            .push_back((Instant::now(), cancel_handle.clone()));
+            .push_back((Instant::now(), handle.clone()));
 
         let handler = self.handler.clone();
         let remote = proxies::canonical(remote);
@@ -247,13 +259,17 @@ impl Acceptor {
             // Register the socket with the worker's runtime, so that its events wake no other
             // thread.
             match stream.into_std().and_then(TcpStream::from_std) {
-                Ok(stream) => handler.serve(stream, remote, slot, cancel_handle).await,
+                Ok(stream) => handler.serve(stream, remote, slot, handle).await,
                 Err(error) => tracing::warn!(%remote, %error, "failed to accept a connection"),
             }
         });
 
         while self.connections.try_join_next().is_some() {}
     }
+}
+
+fn is_evictable(connection: &ConnectionHandle) -> bool {
+    connection.is_open() && !connection.usage().is_authenticated()
 }
 
 /// Waits until `stopping` is true or its sender is dropped.

@@ -36,7 +36,7 @@ use crate::kubernetes::api_server;
 use crate::kubernetes::store::{self, ConnectError, Store};
 use crate::oidc::jwks::JwksSources;
 use crate::routes::{self, Health};
-use crate::server::{self, Limits, Readiness, WEBHOOK_SHUTDOWN_TIME, wait_for_stop};
+use crate::server::{self, Limits, ListenerRole, Readiness, WEBHOOK_SHUTDOWN_TIME, wait_for_stop};
 use crate::telemetry::audit::AuditLog;
 use crate::workers::Workers;
 
@@ -209,8 +209,7 @@ impl Replica {
         } = self;
         let limits = Limits {
             max_connections: targets.startup.limits.max_connections,
-            evicts_unauthenticated: false,
-            serves_webhooks: false,
+            role: ListenerRole::Health,
             handshake_timeout: READ_TIMEOUT,
             header_timeout: READ_TIMEOUT,
             max_connection_age: MAX_CONNECTION_AGE,
@@ -251,7 +250,7 @@ impl Replica {
             let router = routes::webhooks_router(app.clone());
             let limits = Limits {
                 max_connections: limits.max_connections.max(MIN_WEBHOOK_CONNECTIONS),
-                serves_webhooks: true,
+                role: ListenerRole::Webhooks,
                 ..limits
             };
             spawn_auxiliary(listener, Some(tls), router, limits);
@@ -276,7 +275,7 @@ impl Replica {
             deadline = Instant::now() + limits.shutdown_timeout;
         };
         let limits = Limits {
-            evicts_unauthenticated: true,
+            role: ListenerRole::Public,
             ..limits
         };
         let router = routes::router(app, self.gateway);

@@ -1,10 +1,5 @@
 //! Tracks open requests and closes them when their user loses access. The API server authorizes a
-//! request only when it starts.
-//!
-//! A WebSocket shell receives the reason, which kubectl prints. A JSON watch that is between two
-//! events receives a last event of type `ERROR`, with the reason in a `Status`. For any other
-//! request, or a client that does not read in time, the connection is closed, or only the stream if
-//! the reason [is routine](is_routine).
+//! request only when it starts. [`ending`](super::ending) decides how a closed request ends.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -17,9 +12,10 @@ use gatepass_core::timestamp::Timestamp;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
+use super::ending::{self, Action, Stage};
 use super::headers;
 use super::rejection::Rejection;
-use crate::server::CancelHandle;
+use crate::server::{ConnectionHandle, UserSlot};
 use crate::sync::lock;
 use crate::telemetry::activity::OpenPaths;
 
@@ -58,35 +54,32 @@ struct RequestGroup {
     requests: Vec<Arc<Registration>>,
 }
 
-/// Counts the clones of its `Arc`, each of which is a slot that a connection holds.
+/// Counts the slots that a user's connections hold.
 #[derive(Default)]
-struct Counter(Arc<()>);
+struct Counter(UserSlot);
 
 /// An open request of any kind, not only a long-running one.
 pub(super) struct Registration {
     pub(super) credential: Arc<GatewayCredential>,
     user: Arc<User>,
-    connection: CancelHandle,
+    connection: ConnectionHandle,
     /// The decoded path if the request is long-running: a watch, a followed log, a shell or a
     /// forwarded port.
     pub(super) stream_path: Option<String>,
     opened_at: Timestamp,
     /// The latest expiry of a renewal that applies to this request, in Unix seconds, or 0.
     renewed_until: AtomicI64,
-    /// Notifies the request's handler. `None` once the API server has responded or a denial has
-    /// been sent.
-    denial_sender: Mutex<Option<oneshot::Sender<AccessDenied>>>,
+    state: Mutex<State>,
     /// Why and when the request was closed.
     closed: OnceLock<(AccessDenied, Instant)>,
-    /// Set if the request ends itself when notified. See [`Self::until_closed`].
-    closer: OnceLock<Closer>,
+    /// See [`Self::until_closed`].
+    closing: Notify,
 }
 
-struct Closer {
-    notify: Notify,
-    /// Whether the request can tell its client the reason. If not, it is notified only of a
-    /// [routine](is_routine) reason.
-    can_explain: bool,
+struct State {
+    stage: Stage,
+    /// Notifies the request's handler, in [`Stage::AwaitingResponse`].
+    denial_sender: Option<oneshot::Sender<AccessDenied>>,
 }
 
 /// Receives the denial of a request to which the API server has not yet responded. It fails once
@@ -106,7 +99,7 @@ impl Registry {
     pub(super) fn count_connection(
         &self,
         credential: &GatewayCredential,
-    ) -> Result<Arc<()>, Rejection> {
+    ) -> Result<UserSlot, Rejection> {
         let slot = self.user(credential).direct_connections.take_slot();
         slot.ok_or_else(Rejection::user_limit)
     }
@@ -114,7 +107,7 @@ impl Registry {
     pub(super) fn count_shared_connection(
         &self,
         credential: &GatewayCredential,
-    ) -> Option<Arc<()>> {
+    ) -> Option<UserSlot> {
         self.user(credential).shared_connections.take_slot()
     }
 
@@ -123,7 +116,7 @@ impl Registry {
     pub(super) fn add(
         &self,
         credential: Arc<GatewayCredential>,
-        connection: CancelHandle,
+        connection: ConnectionHandle,
         stream_path: Option<String>,
         now: Timestamp,
     ) -> Result<(Arc<Registration>, PendingDenial), Rejection> {
@@ -164,9 +157,12 @@ impl Registry {
             stream_path,
             opened_at: now,
             renewed_until: AtomicI64::new(0),
-            denial_sender: Mutex::new(Some(sender)),
+            state: Mutex::new(State {
+                stage: Stage::AwaitingResponse,
+                denial_sender: Some(sender),
+            }),
             closed: OnceLock::new(),
-            closer: OnceLock::new(),
+            closing: Notify::new(),
         });
         groups[index].requests.push(Arc::clone(&registration));
         Ok((registration, receiver))
@@ -239,7 +235,7 @@ impl Registry {
                         Ok(()) if now.since(request.opened_at) >= self.max_age => {
                             request.close(AccessDenied::OpenTooLong)
                         }
-                        Ok(()) => request.connection.mark_used(),
+                        Ok(()) => request.connection.usage().mark_used(),
                     }
                 }
             }
@@ -286,11 +282,11 @@ impl RequestGroup {
 
 impl Counter {
     fn count(&self) -> usize {
-        Arc::strong_count(&self.0) - 1
+        self.0.count_others()
     }
 
-    fn take_slot(&self) -> Option<Arc<()>> {
-        let slot = Arc::clone(&self.0);
+    fn take_slot(&self) -> Option<UserSlot> {
+        let slot = self.0.clone();
         (self.count() <= MAX_OPEN_PER_USER).then_some(slot)
     }
 }
@@ -313,11 +309,17 @@ impl Registration {
     /// Records that the API server has responded. From now on, the request can be stopped only by
     /// aborting it.
     pub(super) fn mark_responded(&self) {
-        // If a denial was sent just as the response arrived, the handler will not receive it, so
-        // abort the request instead.
-        let is_denied = lock(&self.denial_sender).take().is_none();
-        if is_denied && let Some(reason) = self.close_reason() {
-            self.abort(reason);
+        let mut state = lock(&self.state);
+        state.denial_sender = None;
+        if state.stage == Stage::AwaitingResponse {
+            state.stage = Stage::Relaying;
+            return;
+        }
+        drop(state);
+
+        // A denial was sent just as the response arrived, and the handler will not receive it.
+        if let Some(reason) = self.close_reason() {
+            self.close(reason.clone());
         }
     }
 
@@ -334,14 +336,11 @@ impl Registration {
         self.closed.get().map(|(reason, _)| reason)
     }
 
-    /// Waits until the gateway closes the request. From this call on, the caller has
-    /// [`CLOSE_TIMEOUT`] to end the request itself.
-    pub(super) async fn until_closed(&self, can_explain: bool) {
-        let closer = self.closer.get_or_init(|| Closer {
-            notify: Notify::new(),
-            can_explain,
-        });
-        closer.notify.notified().await;
+    /// Enters `stage`, and waits until the gateway wants the caller to end the request. The caller
+    /// has [`CLOSE_TIMEOUT`] to do so.
+    pub(super) async fn until_closed(&self, stage: Stage) {
+        lock(&self.state).stage = stage;
+        self.closing.notified().await;
     }
 
     /// Why the request was closed, if it should have ended by now.
@@ -350,34 +349,32 @@ impl Registration {
         (time.elapsed() >= CLOSE_TIMEOUT).then_some(reason)
     }
 
-    fn close(&self, denied: AccessDenied) {
-        self.closed.get_or_init(|| (denied.clone(), Instant::now()));
-        if let Some(closer) = self.closer.get()
-            && (closer.can_explain || is_routine(&denied))
-        {
-            return closer.notify.notify_one();
-        }
-        let sender = lock(&self.denial_sender).take();
-        if sender.is_none_or(|sender| sender.send(denied.clone()).is_err()) {
-            self.abort(&denied);
-        }
+    fn close(&self, reason: AccessDenied) {
+        self.closed.get_or_init(|| (reason.clone(), Instant::now()));
+        self.end(&mut lock(&self.state), &reason);
     }
 
+    /// Closes a request that has not ended itself.
     fn abort(&self, reason: &AccessDenied) {
-        if is_routine(reason) {
-            return self.connection.cancel_request();
-        }
-        self.connection.cancel();
+        let mut state = lock(&self.state);
+        state.stage = Stage::Overdue;
+        self.end(&mut state, reason);
     }
-}
 
-/// Whether the reason concerns only this request. The user may repeat it, and their newer requests
-/// on the same connection continue.
-pub(super) fn is_routine(reason: &AccessDenied) -> bool {
-    matches!(
-        reason,
-        AccessDenied::OpenTooLong | AccessDenied::LostPermissions | AccessDenied::NotRenewed
-    )
+    fn end(&self, state: &mut State, reason: &AccessDenied) {
+        match ending::action(state.stage, reason) {
+            Action::Reject => {
+                state.stage = Stage::Overdue;
+                let sender = state.denial_sender.take();
+                if sender.is_none_or(|sender| sender.send(reason.clone()).is_err()) {
+                    self.end(state, reason);
+                }
+            }
+            Action::Explain | Action::EndCleanly => self.closing.notify_one(),
+            Action::CancelRequest => self.connection.cancel_request(),
+            Action::CancelConnection => self.connection.cancel(),
+        }
+    }
 }
 
 #[cfg(test)]
@@ -397,7 +394,7 @@ mod tests {
     ) -> Result<(Arc<Registration>, PendingDenial), Rejection> {
         registry.add(
             Arc::new(credential.clone()),
-            CancelHandle::default(),
+            ConnectionHandle::default(),
             None,
             NOW,
         )

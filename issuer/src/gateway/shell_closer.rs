@@ -10,6 +10,7 @@ use gatepass_core::shell::frames::{Decoder, MAX_LAST_FRAME_LEN, error_frames};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::sleep;
 
+use super::ending::Stage;
 use super::registry::{CLOSE_TIMEOUT, Registration};
 
 /// Runs `relay` between a shell's client and `server`. Once the request is closed, the server gets
@@ -28,7 +29,7 @@ pub(super) async fn run<S, F: Future<Output = ()>>(
     }));
     tokio::select! {
         () = &mut relay => return,
-        () = registration.until_closed(true) => {}
+        () = registration.until_closed(Stage::Shell) => {}
     }
     // Polling the relay again also retries its pending read, which now yields the reason.
     tokio::select! {
@@ -123,13 +124,13 @@ mod tests {
     use crate::gateway::registry::Registry;
     use crate::gateway::tests::credential;
     use crate::routes::tests::{NOW, TestIssuer};
-    use crate::server::CancelHandle;
+    use crate::server::ConnectionHandle;
 
     struct Shell {
         client: DuplexStream,
         server: DuplexStream,
         registry: Registry,
-        connection: CancelHandle,
+        connection: ConnectionHandle,
         relay: JoinHandle<()>,
     }
 
@@ -137,7 +138,7 @@ mod tests {
         /// Opens a shell whose client has a receive buffer of 16 bytes.
         async fn open() -> Self {
             let registry = Registry::new(None);
-            let connection = CancelHandle::default();
+            let connection = ConnectionHandle::default();
             let credential = Arc::new(credential(&TestIssuer::new().app, NOW));
             let (registration, _) = registry
                 .add(credential, connection.clone(), None, NOW)

@@ -11,14 +11,15 @@ use axum::http::header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE};
 use axum::response::Response;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
+use gatepass_core::flows::credential::AccessDenied;
 use serde_json::json;
 
 use super::Rejection;
-use super::registry::{Registration, is_routine};
+use super::ending::{self, Action, Stage};
+use super::registry::Registration;
 
 /// Makes a watch end with an `ERROR` event when its request is closed. Only an uncompressed stream
-/// of JSON events can take one. Any other watch just ends if the reason is routine, because after a
-/// reset, client-go would log an error and list everything again.
+/// of JSON events can take one.
 pub(super) fn explain_closing(response: Response, registration: &Arc<Registration>) -> Response {
     let headers = response.headers();
     let media_type = headers.get(CONTENT_TYPE).map(|value| value.as_bytes());
@@ -29,14 +30,19 @@ pub(super) fn explain_closing(response: Response, registration: &Arc<Registratio
         return response;
     }
 
+    let stage = if is_json_stream {
+        Stage::JsonWatch
+    } else {
+        Stage::OpaqueWatch
+    };
     response.map(|body| {
         let waiter = Arc::clone(registration);
         let mut watch = Watch {
             events: Some(body.into_data_stream()),
-            is_json_stream,
+            stage,
             is_between_events: true,
             registration: Arc::clone(registration),
-            closed: async move { waiter.until_closed(is_json_stream).await }.boxed(),
+            closed: async move { waiter.until_closed(stage).await }.boxed(),
         };
         Body::from_stream(stream::poll_fn(move |context| watch.poll_chunk(context)))
     })
@@ -45,7 +51,7 @@ pub(super) fn explain_closing(response: Response, registration: &Arc<Registratio
 struct Watch {
     /// The API server's response, until the request is closed.
     events: Option<BodyDataStream>,
-    is_json_stream: bool,
+    stage: Stage,
     /// The API server ends each JSON event with a newline, and writes no others.
     is_between_events: bool,
     registration: Arc<Registration>,
@@ -63,16 +69,7 @@ impl Watch {
 
         if let Some(reason) = self.registration.close_reason() {
             self.events = None;
-            if !self.is_json_stream && is_routine(reason) {
-                return Poll::Ready(None);
-            }
-            if !self.is_json_stream || !self.is_between_events {
-                let aborted = io::Error::from(io::ErrorKind::ConnectionAborted);
-                return Poll::Ready(Some(Err(axum::Error::new(aborted))));
-            }
-            let status = Rejection::from(reason.clone()).to_status();
-            let event = json!({"type": "ERROR", "object": status});
-            return Poll::Ready(Some(Ok(format!("{event}\n").into())));
+            return Poll::Ready(self.last_chunk(reason));
         }
 
         let chunk = events.poll_next_unpin(context);
@@ -87,11 +84,25 @@ impl Watch {
         }
         chunk
     }
+
+    fn last_chunk(&self, reason: &AccessDenied) -> Option<Result<Bytes, axum::Error>> {
+        match ending::action(self.stage, reason) {
+            Action::EndCleanly => None,
+            Action::Explain if self.is_between_events => {
+                let status = Rejection::from(reason.clone()).to_status();
+                let event = json!({"type": "ERROR", "object": status});
+                Some(Ok(format!("{event}\n").into()))
+            }
+            _ => {
+                let aborted = io::Error::from(io::ErrorKind::ConnectionAborted);
+                Some(Err(axum::Error::new(aborted)))
+            }
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use gatepass_core::flows::credential::AccessDenied;
     use serde_json::Value;
     use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
@@ -99,7 +110,7 @@ mod tests {
     use crate::gateway::registry::{CLOSE_TIMEOUT, Registry};
     use crate::gateway::tests::credential;
     use crate::routes::tests::{NOW, TestIssuer};
-    use crate::server::CancelHandle;
+    use crate::server::ConnectionHandle;
 
     const JSON: [(&str, &str); 1] = [("content-type", "application/json")];
     const OTHER_ENCODINGS: [&[(&str, &str)]; 2] = [
@@ -114,14 +125,14 @@ mod tests {
         api_server: UnboundedSender<io::Result<&'static str>>,
         client: BodyDataStream,
         registry: Registry,
-        connection: CancelHandle,
+        connection: ConnectionHandle,
     }
 
     impl OpenWatch {
         /// Opens a watch whose client has read `received` and is waiting for more.
         fn after(received: &'static str, headers: &[(&str, &str)]) -> Self {
             let registry = Registry::new(None);
-            let connection = CancelHandle::default();
+            let connection = ConnectionHandle::default();
             let credential = Arc::new(credential(&TestIssuer::new().app, NOW));
             let (registration, _) = registry
                 .add(credential, connection.clone(), None, NOW)

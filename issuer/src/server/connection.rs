@@ -1,19 +1,19 @@
 //! The per-connection state that request handlers use.
 
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
-use std::time::Duration;
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
-use futures_util::future::{AbortHandle, BoxFuture};
+use futures_util::future::BoxFuture;
 use gatepass_core::cluster::Cluster;
 use gatepass_core::flows::credential::{CredentialError, GatewayCredential};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use super::handle::ConnectionHandle;
 use super::proxies::{BodySlot, BodySlots};
+use super::stream_reset;
 use super::tls::ClientCertificate;
-use super::{stream_reset, wait_for_stop};
 use crate::sync::lock;
 
 /// Maximum number of requests per connection that may wait for an earlier body to be read.
@@ -24,7 +24,7 @@ const MAX_WAITING_BODIES: usize = 4;
 #[derive(Clone)]
 pub struct Connection {
     state: Arc<ConnectionState>,
-    cancel_handle: CancelHandle,
+    handle: ConnectionHandle,
     /// The request's client and the listener's body limits, if the connection is
     /// [shared](Self::is_shared).
     proxied: Option<(IpAddr, BodySlots)>,
@@ -54,8 +54,8 @@ struct ConnectionState {
     slot: Mutex<Option<OwnedSemaphorePermit>>,
     /// See [`Connection::hold_window_slot`].
     window_slot: Mutex<Option<OwnedSemaphorePermit>>,
-    /// A clone of the counter of the user's connections. `None` if the user had no free slot.
-    user_slot: Mutex<Option<Arc<()>>>,
+    /// `None` if the user had no free slot.
+    user_slot: Mutex<Option<UserSlot>>,
     tunnel: Mutex<Option<BoxFuture<'static, ()>>>,
     /// Held while a request body is read into memory.
     body_lock: tokio::sync::Mutex<()>,
@@ -63,76 +63,15 @@ struct ConnectionState {
     body_queue: Semaphore,
 }
 
-/// Keeps a connection alive or closes it. The handle does not own the connection: a connection owns
-/// its tunnel, which holds a handle, so ownership would create a reference cycle.
-#[derive(Clone, Default)]
-pub struct CancelHandle {
-    is_authenticated: Arc<AtomicBool>,
-    uses: Arc<AtomicU64>,
-    cancel: watch::Sender<bool>,
-    /// The HTTP/2 stream of the request that the handle came from.
-    stream: Option<AbortHandle>,
-    is_shared: bool,
-}
+/// A connection's place in its user's connection limit. The clones of one slot count against the
+/// same limit, and a default slot counts against none.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct UserSlot(Arc<()>);
 
-impl CancelHandle {
-    /// Records activity, which postpones the idle timeout.
-    pub fn mark_used(&self) {
-        self.uses.fetch_add(1, Ordering::Relaxed);
-    }
-
-    /// Closes the connection immediately, aborting all requests on it. Ending only the response
-    /// would not affect a client that has stopped reading. If the connection is
-    /// [shared](Connection::is_shared), this aborts only the request that the handle came from.
-    pub fn cancel(&self) {
-        if self.is_shared {
-            return self.cancel_request();
-        }
-        self.cancel.send_replace(true);
-    }
-
-    /// Aborts only the request that the handle came from. Over HTTP/1.1, this closes the connection.
-    pub fn cancel_request(&self) {
-        if let Some(stream) = &self.stream {
-            return stream.abort();
-        }
-        self.cancel.send_replace(true);
-    }
-
-    #[cfg(test)]
-    pub(crate) fn is_cancelled(&self) -> bool {
-        *self.cancel.borrow()
-    }
-
-    /// Whether [`Connection::mark_authenticated`] was called.
-    pub fn is_authenticated(&self) -> bool {
-        self.is_authenticated.load(Ordering::Acquire)
-    }
-
-    /// Whether the connection is still open and has not authenticated.
-    pub(super) fn is_evictable(&self) -> bool {
-        // After the connection closes, the handle in the eviction queue is the only one left.
-        Arc::strong_count(&self.uses) > 1 && !self.is_authenticated()
-    }
-
-    pub(super) fn is_unused(&self) -> bool {
-        self.uses.load(Ordering::Relaxed) == 0
-    }
-
-    pub(super) async fn cancelled(&self) {
-        wait_for_stop(self.cancel.subscribe()).await;
-    }
-
-    /// Waits until the connection has been unused for a whole timeout period.
-    pub(super) async fn until_idle(&self, timeout: impl Fn() -> Duration) {
-        let mut previous_uses = 0;
-        loop {
-            tokio::time::sleep(timeout()).await;
-            let uses = self.uses.load(Ordering::Relaxed);
-            if std::mem::replace(&mut previous_uses, uses) == uses {
-                return;
-            }
-        }
+impl UserSlot {
+    /// The number of other slots in the same limit.
+    pub(crate) fn count_others(&self) -> usize {
+        Arc::strong_count(&self.0) - 1
     }
 }
 
@@ -140,7 +79,7 @@ impl Connection {
     pub(crate) fn new(
         certificate: Option<ClientCertificate>,
         slot: Option<OwnedSemaphorePermit>,
-        cancel_handle: CancelHandle,
+        handle: ConnectionHandle,
     ) -> Self {
         let state = Arc::new(ConnectionState {
             certificate,
@@ -148,34 +87,34 @@ impl Connection {
             is_credential_changed: AtomicBool::new(false),
             slot: Mutex::new(slot),
             window_slot: Mutex::default(),
-            user_slot: Mutex::new(Some(Arc::default())),
+            user_slot: Mutex::new(Some(UserSlot::default())),
             tunnel: Mutex::default(),
             body_lock: tokio::sync::Mutex::default(),
             body_queue: Semaphore::new(MAX_WAITING_BODIES),
         });
         Self {
             state,
-            cancel_handle,
+            handle,
             proxied: None,
         }
     }
 
     #[cfg(test)]
     pub(crate) fn shared() -> Self {
-        Self::new(None, None, CancelHandle::default())
+        Self::new(None, None, ConnectionHandle::default())
             .for_proxied_request([127, 0, 0, 1].into(), BodySlots::default())
     }
 
     /// Returns the connection state for one request. Must be called in the request's own task.
     pub(super) fn for_request(&self) -> Self {
         let mut connection = self.clone();
-        connection.cancel_handle.stream = stream_reset::reset_handle();
+        connection.handle.stream = stream_reset::reset_handle();
         connection
     }
 
     /// Marks a request as one from a TLS-terminating proxy.
     pub(super) fn for_proxied_request(mut self, client: IpAddr, body_slots: BodySlots) -> Self {
-        self.cancel_handle.is_shared = true;
+        self.handle.is_shared = true;
         self.proxied = Some((client, body_slots));
         self
     }
@@ -232,8 +171,8 @@ impl Connection {
             .swap(false, Ordering::Relaxed)
     }
 
-    pub fn cancel_handle(&self) -> &CancelHandle {
-        &self.cancel_handle
+    pub fn handle(&self) -> &ConnectionHandle {
+        &self.handle
     }
 
     /// Holds a permit for wide flow-control windows until the connection authenticates or closes.
@@ -242,15 +181,13 @@ impl Connection {
     }
 
     /// Exempts the connection from the maximum age, so it stays open while it is
-    /// [used](CancelHandle::mark_used). Releases its slot in the listener's connection limit.
+    /// [used](super::usage::Usage::mark_used). Releases its slot in the listener's connection limit.
     /// Instead, it holds `slot` in the gateway's limit and `user_slot` in the user's limit.
-    pub fn mark_authenticated(&self, slot: OwnedSemaphorePermit, user_slot: Arc<()>) {
+    pub fn mark_authenticated(&self, slot: OwnedSemaphorePermit, user_slot: UserSlot) {
         *lock(&self.state.slot) = Some(slot);
         *lock(&self.state.window_slot) = None;
         *lock(&self.state.user_slot) = Some(user_slot);
-        self.cancel_handle
-            .is_authenticated
-            .store(true, Ordering::Release);
+        self.handle.usage().mark_authenticated();
     }
 
     /// Counts a shared connection against the limit of the user who sent its latest request. A
@@ -258,7 +195,7 @@ impl Connection {
     /// user could otherwise occupy all of the proxy's connections. Such a connection looks the same
     /// as an idle one, so a user without a free slot is still served, but the connection is closed
     /// after the response.
-    pub fn reassign_user_slot(&self, take_slot: impl FnOnce() -> Option<Arc<()>>) {
+    pub fn reassign_user_slot(&self, take_slot: impl FnOnce() -> Option<UserSlot>) {
         let mut user_slot = lock(&self.state.user_slot);
         // Release the previous slot first. It may belong to the same user.
         drop(user_slot.take());

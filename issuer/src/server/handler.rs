@@ -6,7 +6,6 @@ mod settings;
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::UNIX_EPOCH;
@@ -16,7 +15,6 @@ use axum::body::Body;
 use axum::http::header::{CACHE_CONTROL, CONNECTION, DATE};
 use axum::http::{HeaderValue, Request, StatusCode, Version};
 use axum::response::{IntoResponse as _, Response};
-use closing::SharedStream;
 pub use closing::WEBHOOK_SHUTDOWN_TIME;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
@@ -26,7 +24,6 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 pub(super) use settings::MAX_WIDE_WINDOWS;
 use settings::{IDLE_TIMEOUT, enable_tcp_keepalive, exceeds_header_limits};
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, timeout};
@@ -34,11 +31,16 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tower::{BoxError, ServiceExt as _};
 
-use super::connection::{CancelHandle, Connection};
+use super::connection::Connection;
+use super::handle::ConnectionHandle;
 use super::proxies::BodySlots;
+use super::socket::{Socket, Transport};
 use super::tls::{ClientCertificate, common_name};
 use super::unread_body::UnreadBody;
-use super::{ClientName, Limits, ListenerConfig, RemoteAddr, SharedListenerConfig, proxy_protocol};
+use super::{
+    ClientName, Limits, ListenerConfig, ListenerRole, RemoteAddr, SharedListenerConfig,
+    proxy_protocol,
+};
 use crate::clock;
 
 /// State shared by all connections of a listener.
@@ -80,7 +82,7 @@ impl ConnectionHandler {
         stream: TcpStream,
         remote: SocketAddr,
         slot: OwnedSemaphorePermit,
-        cancel_handle: CancelHandle,
+        handle: ConnectionHandle,
     ) {
         let _unsupported = stream.set_nodelay(true);
         let _unsupported = enable_tcp_keepalive(&stream);
@@ -92,7 +94,7 @@ impl ConnectionHandler {
                 negotiated_http2: false,
                 name: None,
             };
-            let connection = Connection::new(None, Some(slot), cancel_handle);
+            let connection = Connection::new(None, Some(slot), handle);
             return self.into_active(peer, connection).serve(stream).await;
         };
 
@@ -105,11 +107,11 @@ impl ConnectionHandler {
                 Ok(None) => return,
                 Err(_) => return tracing::debug!(%remote, "TLS handshake timed out"),
             },
-            () = cancel_handle.cancelled() => return,
+            () = handle.cancelled() => return,
         };
 
         let certificate = client_certificate(&stream).and_then(ClientCertificate::parse);
-        let connection = Connection::new(certificate, Some(slot), cancel_handle);
+        let connection = Connection::new(certificate, Some(slot), handle);
         self.into_active(peer, connection).serve(stream).await;
     }
 
@@ -182,14 +184,14 @@ fn client_certificate(stream: &TlsStream<TcpStream>) -> Option<&[u8]> {
 }
 
 impl ActiveConnection {
-    async fn serve(self: Arc<Self>, stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) {
+    async fn serve(self: Arc<Self>, stream: impl Transport) {
         // Check for cancellation first, so that a cancelled connection never starts its next
         // request, which behind a proxy may be another user's.
-        let cancel_handle = self.connection.cancel_handle();
+        let handle = self.connection.handle();
         let result = tokio::select! {
             biased;
-            () = cancel_handle.cancelled() => return,
-            result = self.serve_http(SharedStream::new(stream)) => result,
+            () = handle.cancelled() => return,
+            result = self.serve_http(stream) => result,
         };
         if let Err(error) = result {
             return tracing::debug!(remote = %self.peer.address, %error, "connection failed");
@@ -200,20 +202,18 @@ impl ActiveConnection {
         };
         tokio::select! {
             () = tunnel => {}
-            () = cancel_handle.cancelled() => {}
+            () = handle.cancelled() => {}
         }
     }
 
     /// Serves requests until the connection is closed or upgraded.
-    async fn serve_http(
-        self: &Arc<Self>,
-        stream: SharedStream<impl AsyncRead + AsyncWrite + Unpin + Send + 'static>,
-    ) -> Result<(), BoxError> {
+    async fn serve_http(self: &Arc<Self>, stream: impl Transport) -> Result<(), BoxError> {
         let this = Arc::clone(self);
         let service = service_fn(move |request| Arc::clone(&this).respond(request));
         let http = self.http_settings();
+        let (socket, owner) = Socket::new(stream);
         let mut http_connection =
-            pin!(http.serve_connection_with_upgrades(TokioIo::new(stream.clone()), service));
+            Box::pin(http.serve_connection_with_upgrades(TokioIo::new(socket), service));
 
         // `FuturesUnordered` gives this future its own waker, so it is not polled for each frame on
         // the connection.
@@ -229,7 +229,7 @@ impl ActiveConnection {
         // Box the future, which would otherwise add its size to every open connection.
         Box::pin(timeout(
             shutdown_timeout,
-            self.drain(http_connection, stream),
+            self.drain(http_connection, &owner),
         ))
         .await?
     }
@@ -256,8 +256,9 @@ impl ActiveConnection {
     async fn route(&self, mut request: Request<Body>) -> Result<Response, Infallible> {
         // Postpone the idle timeout. On a user's authenticated connection, the gateway does this
         // once it has authorized the request.
-        if self.peer.is_terminating_proxy || !self.connection.cancel_handle().is_authenticated() {
-            self.connection.cancel_handle().mark_used();
+        let usage = self.connection.handle().usage();
+        if self.peer.is_terminating_proxy || !usage.is_authenticated() {
+            usage.mark_used();
         }
 
         if exceeds_header_limits(&request) {
@@ -282,7 +283,7 @@ impl ActiveConnection {
     /// Whether the client may send another request after the current response.
     fn is_reusable(&self) -> bool {
         let limits = self.handler.limits;
-        let may_expire_while_idle = limits.serves_webhooks
+        let may_expire_while_idle = limits.role == ListenerRole::Webhooks
             && self.opened_at.elapsed() + IDLE_TIMEOUT >= limits.max_connection_age;
 
         self.connection.is_reusable() && !may_expire_while_idle

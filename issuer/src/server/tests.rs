@@ -33,8 +33,7 @@ const SHORT_TIMEOUT: Duration = Duration::from_millis(300);
 fn limits() -> Limits {
     Limits {
         max_connections: 8,
-        evicts_unauthenticated: false,
-        serves_webhooks: false,
+        role: ListenerRole::Health,
         handshake_timeout: Duration::from_secs(60),
         header_timeout: Duration::from_secs(60),
         max_connection_age: Duration::from_secs(60),
@@ -186,14 +185,11 @@ async fn limits_http1_headers_to_80_kib() {
 #[tokio::test]
 async fn cancel_closes_upgraded_connection() {
     let shell = async |Extension(connection): Extension<Connection>, request: Request<Body>| {
-        let (upgrade, cancel_handle) = (
-            hyper::upgrade::on(request),
-            connection.cancel_handle().clone(),
-        );
+        let (upgrade, handle) = (hyper::upgrade::on(request), connection.handle().clone());
         connection.set_tunnel(Box::pin(async move {
             let mut client = hyper_util::rt::TokioIo::new(upgrade.await.unwrap());
             client.write_all(b"$ ").await.unwrap();
-            cancel_handle.cancel();
+            handle.cancel();
             std::future::pending().await
         }));
         StatusCode::SWITCHING_PROTOCOLS
@@ -306,7 +302,7 @@ async fn queues_connections_above_limit() {
 async fn evicts_idle_unauthenticated_connections() {
     let limits = Limits {
         max_connections: 3,
-        evicts_unauthenticated: true,
+        role: ListenerRole::Public,
         ..limits()
     };
     let server = start_server(hello_router(), limits, None).await;
@@ -328,7 +324,7 @@ async fn serves_connection_burst_without_eviction() {
     };
     let limits = Limits {
         max_connections: 2,
-        evicts_unauthenticated: true,
+        role: ListenerRole::Public,
         ..limits()
     };
     let server = start_server(Router::new().route("/", get(slow)), limits, None).await;
@@ -347,7 +343,7 @@ async fn authenticated_connections_free_their_slot() {
     let slots = Arc::new(Semaphore::new(3));
     let authenticate = async move |Extension(connection): Extension<Connection>| {
         let slot = Arc::clone(&slots).try_acquire_owned().unwrap();
-        connection.mark_authenticated(slot, Arc::default());
+        connection.mark_authenticated(slot, UserSlot::default());
     };
     let limits = Limits {
         max_connections: 1,
@@ -379,7 +375,7 @@ async fn authenticated_connections_free_their_slot() {
 async fn keeps_idle_connection_that_authenticated_without_certificate() {
     let authenticate = async |Extension(connection): Extension<Connection>| {
         let slot = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
-        connection.mark_authenticated(slot, Arc::default());
+        connection.mark_authenticated(slot, UserSlot::default());
         "hello"
     };
     let limits = Limits {

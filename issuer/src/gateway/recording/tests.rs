@@ -27,7 +27,7 @@ use crate::app::App;
 use crate::config::sections::recording::RecordingSection;
 use crate::gateway::registry::Registry;
 use crate::routes::tests::{NOW, TestIssuer};
-use crate::server::CancelHandle;
+use crate::server::ConnectionHandle;
 
 const HOUR: Duration = Duration::from_secs(3600);
 const MIB: usize = 1 << 20;
@@ -84,7 +84,12 @@ impl Fixture {
         let credential = Arc::new(crate::gateway::tests::credential(&app, NOW));
         let registry = Registry::new(None);
         let (registration, _) = registry
-            .add(Arc::clone(&credential), CancelHandle::default(), None, NOW)
+            .add(
+                Arc::clone(&credential),
+                ConnectionHandle::default(),
+                None,
+                NOW,
+            )
             .unwrap();
         let caller = Caller {
             credential: &credential,

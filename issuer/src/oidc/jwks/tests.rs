@@ -11,7 +11,7 @@ use tokio::net::TcpListener;
 use tokio_rustls::rustls;
 
 use super::*;
-use crate::server::{self, Limits, TlsVersion};
+use crate::server::{self, Limits, ListenerRole, TlsVersion};
 
 pub(crate) const METADATA: &str = "/.well-known/openid-configuration";
 
@@ -84,8 +84,7 @@ impl FakeProvider {
         let long_timeout = Duration::from_secs(1_000_000);
         let limits = Limits {
             max_connections: 16,
-            evicts_unauthenticated: false,
-            serves_webhooks: false,
+            role: ListenerRole::Health,
             handshake_timeout: long_timeout,
             header_timeout: long_timeout,
             max_connection_age: long_timeout,

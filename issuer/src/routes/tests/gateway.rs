@@ -38,7 +38,7 @@ use x509_parser::prelude::FromDer as _;
 
 use super::*;
 use crate::gateway::{CredentialSource, cookie};
-use crate::server::{CancelHandle, ClientCertificate, Connection, RemoteAddr};
+use crate::server::{ClientCertificate, Connection, ConnectionHandle, RemoteAddr};
 
 /// The gateway's connection limit.
 const MAX_CONNECTIONS: usize = 8;
@@ -94,7 +94,7 @@ fn connection_with_key(key: Option<&str>) -> Connection {
         der: Box::default(),
         key_id: key.to_owned(),
     });
-    Connection::new(certificate, None, CancelHandle::default())
+    Connection::new(certificate, None, ConnectionHandle::default())
 }
 
 async fn read_json(response: Response) -> (u16, Value) {

@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket};
 
 use super::*;
-use crate::server::{CancelHandle, Connection, Limits, serve};
+use crate::server::{Connection, ConnectionHandle, Limits, ListenerRole, serve};
 
 async fn send(request: Request<Body>) -> Outcome {
     Outcome::read(TestIssuer::new().send(request).await).await
@@ -81,7 +81,7 @@ async fn landing_page_escapes_configured_strings() {
 
 #[tokio::test]
 async fn refuses_rate_limited_request_without_reading_its_body() {
-    let connection = Connection::new(None, None, CancelHandle::default());
+    let connection = Connection::new(None, None, ConnectionHandle::default());
     let _body_permit = connection.acquire_body_permit().await;
     let mut waiters = Vec::new();
     loop {
@@ -160,8 +160,7 @@ async fn oversized_request_receives_413() {
     app.body_timeout = timeout;
     let limits = Limits {
         max_connections: 2,
-        evicts_unauthenticated: false,
-        serves_webhooks: false,
+        role: ListenerRole::Health,
         handshake_timeout: timeout,
         header_timeout: timeout,
         max_connection_age: timeout,

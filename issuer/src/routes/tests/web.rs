@@ -10,7 +10,7 @@ use gatepass_core::cluster::Cluster;
 use super::sudo::{ROLES, test_user};
 use super::*;
 use crate::gateway::cookie;
-use crate::server::{CancelHandle, Connection, RemoteAddr};
+use crate::server::{Connection, ConnectionHandle, RemoteAddr};
 
 const SESSION_MAX_AGE: i64 = 12 * 3600;
 
@@ -106,7 +106,7 @@ impl<'a> Browser<'a> {
     async fn submit(&mut self, request: Builder, body: Body) -> Response {
         let request = request
             .header("cookie", self.cookies.join("; "))
-            .extension(Connection::new(None, None, CancelHandle::default()))
+            .extension(Connection::new(None, None, ConnectionHandle::default()))
             .extension(RemoteAddr("192.0.2.1:1".parse().unwrap()));
         let config = kube::Config::new(self.api_server.parse().unwrap());
         let gateway = Gateway::new(self.issuer.app.clone(), &config, 1, None).unwrap();

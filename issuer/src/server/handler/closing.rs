@@ -1,20 +1,16 @@
 //! When a connection is closed, and how its peer loses no request or response in transit.
 
 use std::future::pending;
-use std::io::{self, IoSlice};
-use std::pin::Pin;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex};
-use std::task::{Context, Poll};
 use std::time::Duration;
 
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadBuf, copy, sink};
+use tokio::io::{AsyncRead, AsyncWriteExt as _, copy, sink};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tower::BoxError;
 
 use super::ActiveConnection;
-use crate::server::wait_for_stop;
-use crate::sync::lock;
+use crate::server::socket::{Owner, Transport};
+use crate::server::{ListenerRole, wait_for_stop};
 
 /// The response to a webhook call that may be in transit at shutdown. An API server repeats a call
 /// after this response, but not if the connection just closes. hyper cannot respond before it has a
@@ -31,20 +27,20 @@ pub const WEBHOOK_SHUTDOWN_TIME: Duration = API_SERVER_TIMEOUT.saturating_mul(2)
 impl ActiveConnection {
     /// Waits until the connection should stop accepting requests.
     pub(super) async fn until_drain_starts(&self) {
-        let cancel_handle = self.connection.cancel_handle();
+        let usage = self.connection.handle().usage();
         let limits = self.handler.limits;
         let is_shared = self.peer.is_terminating_proxy;
 
         let max_age = async {
             sleep(limits.max_connection_age).await;
-            if is_shared || cancel_handle.is_authenticated() {
+            if is_shared || usage.is_authenticated() {
                 pending::<()>().await;
             }
         };
 
         tokio::select! {
             () = max_age => {}
-            () = cancel_handle.until_idle(|| self.idle_timeout()) => {}
+            () = usage.until_idle(|| self.idle_timeout()) => {}
             () = self.proxy_status_changed.notified() => {}
             () = wait_for_stop(self.handler.stopping.clone()) => {
                 self.wait_for_first_request().await;
@@ -59,44 +55,55 @@ impl ActiveConnection {
 
         // An API server keeps spare connections that it has never used. They must not delay a
         // restart.
-        let deadline = if limits.serves_webhooks {
+        let deadline = if limits.role == ListenerRole::Webhooks {
             self.opened_at + API_SERVER_TIMEOUT
         } else {
             Instant::now() + limits.header_timeout
         };
 
-        let first_request = async {
-            while self.connection.cancel_handle().is_unused() {
-                sleep(Duration::from_millis(5)).await;
-            }
-        };
+        let first_request = self.connection.handle().usage().until_used();
         let _timed_out = timeout_at(deadline, first_request).await;
     }
 
-    /// Lets `http_connection` finish its requests, and closes its `stream`.
+    /// Lets `http_connection` finish its requests, and closes its socket.
     pub(super) async fn drain(
         &self,
         http_connection: impl Future<Output = Result<(), BoxError>>,
-        mut stream: SharedStream<impl AsyncRead + AsyncWrite + Unpin>,
+        socket: &Owner<impl Transport>,
     ) -> Result<(), BoxError> {
-        let may_receive_call =
-            self.handler.limits.serves_webhooks && *self.handler.stopping.borrow();
-        stream.ignore_shutdown(may_receive_call);
-        http_connection.await?;
-        stream.ignore_shutdown(false);
-
+        let may_receive_call = self.handler.limits.role == ListenerRole::Webhooks
+            && *self.handler.stopping.borrow()
+            && !self.uses_http2();
         if may_receive_call {
+            socket.ignore_shutdown();
+        }
+        http_connection.await?;
+
+        if may_receive_call && let Some(mut stream) = socket.take_stream() {
             stream.write_all(RETRY_ELSEWHERE).await?;
             stream.shutdown().await?;
             return timeout(API_SERVER_TIMEOUT, wait_for_close(stream)).await?;
         }
+        self.deliver_unsent_data(socket).await
+    }
 
+    /// Keeps the socket open until the client has read everything that hyper wrote to it.
+    pub(super) async fn deliver_unsent_data(
+        &self,
+        socket: &Owner<impl Transport>,
+    ) -> Result<(), BoxError> {
         // An HTTP/2 client sends window updates while it reads. HTTP/1.1 clients do not, and an
         // idle one may never close its side.
-        if self.has_served_http2.load(Ordering::Relaxed) {
+        if self.has_served_http2.load(Ordering::Relaxed)
+            && let Some(stream) = socket.take_stream()
+        {
             return wait_for_close(stream).await;
         }
         Ok(())
+    }
+
+    fn uses_http2(&self) -> bool {
+        self.peer.negotiated_http2 || self.has_served_http2.load(Ordering::Relaxed)
     }
 }
 
@@ -105,75 +112,4 @@ impl ActiveConnection {
 async fn wait_for_close(mut stream: impl AsyncRead + Unpin) -> Result<(), BoxError> {
     copy(&mut stream, &mut sink()).await?;
     Ok(())
-}
-
-/// A stream that remains usable after hyper has finished with it.
-pub(super) struct SharedStream<S>(Arc<Mutex<State<S>>>);
-
-struct State<S> {
-    stream: S,
-    ignores_shutdown: bool,
-}
-
-impl<S> SharedStream<S> {
-    pub(super) fn new(stream: S) -> Self {
-        Self(Arc::new(Mutex::new(State {
-            stream,
-            ignores_shutdown: false,
-        })))
-    }
-
-    fn ignore_shutdown(&self, ignores_shutdown: bool) {
-        lock(&self.0).ignores_shutdown = ignores_shutdown;
-    }
-}
-
-impl<S> Clone for SharedStream<S> {
-    fn clone(&self) -> Self {
-        Self(Arc::clone(&self.0))
-    }
-}
-
-impl<S: AsyncRead + Unpin> AsyncRead for SharedStream<S> {
-    fn poll_read(
-        self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        Pin::new(&mut lock(&self.0).stream).poll_read(context, buffer)
-    }
-}
-
-impl<S: AsyncWrite + Unpin> AsyncWrite for SharedStream<S> {
-    fn poll_write(
-        self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut lock(&self.0).stream).poll_write(context, bytes)
-    }
-
-    fn poll_write_vectored(
-        self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffers: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut lock(&self.0).stream).poll_write_vectored(context, buffers)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        lock(&self.0).stream.is_write_vectored()
-    }
-
-    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut lock(&self.0).stream).poll_flush(context)
-    }
-
-    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let mut state = lock(&self.0);
-        if state.ignores_shutdown {
-            return Poll::Ready(Ok(()));
-        }
-        Pin::new(&mut state.stream).poll_shutdown(context)
-    }
 }

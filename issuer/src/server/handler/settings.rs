@@ -14,8 +14,8 @@ use rustix::net::sockopt;
 use tokio::net::TcpStream;
 
 use super::ActiveConnection;
-use crate::server::connection::CancelHandle;
 use crate::server::stream_reset::StreamExecutor;
+use crate::server::{ConnectionHandle, ListenerRole};
 
 /// Maximum total size of a request's headers. The largest header is a gateway token, which contains
 /// up to [`gatepass_api::limit::NAMES`] bytes of group names, encoded in base64.
@@ -75,7 +75,7 @@ impl ActiveConnection {
         let mut http = auto::Builder::new(StreamExecutor);
 
         http.http1()
-            .timer(HeaderTimer(self.connection.cancel_handle().clone()))
+            .timer(HeaderTimer(self.connection.handle().clone()))
             .header_read_timeout(match self.connection.key_id() {
                 Some(_) => self.idle_timeout().max(IDLE_TIMEOUT),
                 None => self.idle_timeout(),
@@ -114,11 +114,11 @@ impl ActiveConnection {
 
     pub(super) fn idle_timeout(&self) -> Duration {
         let limits = self.handler.limits;
-        let is_authenticated = self.connection.cancel_handle().is_authenticated();
+        let is_authenticated = self.connection.handle().usage().is_authenticated();
 
         if self.peer.is_terminating_proxy {
             PROXY_IDLE_TIMEOUT
-        } else if is_authenticated || limits.serves_webhooks {
+        } else if is_authenticated || limits.role == ListenerRole::Webhooks {
             IDLE_TIMEOUT
         } else {
             limits.header_timeout
@@ -129,7 +129,7 @@ impl ActiveConnection {
 /// Extends the HTTP/1.1 header timeout, which includes the time between requests, once the
 /// connection has authenticated. hyper's timeout is fixed when the connection opens, before a
 /// client with a bearer token can be told from an anonymous one.
-struct HeaderTimer(CancelHandle);
+struct HeaderTimer(ConnectionHandle);
 
 impl Timer for HeaderTimer {
     fn sleep(&self, duration: Duration) -> Pin<Box<dyn Sleep>> {
@@ -137,7 +137,7 @@ impl Timer for HeaderTimer {
     }
 
     fn sleep_until(&self, mut deadline: Instant) -> Pin<Box<dyn Sleep>> {
-        if self.0.is_authenticated() {
+        if self.0.usage().is_authenticated() {
             deadline = deadline.max(self.now() + IDLE_TIMEOUT);
         }
         TokioTimer::new().sleep_until(deadline)

@@ -41,7 +41,7 @@ impl Gateway {
     async fn start() -> Self {
         let authenticate = async |Extension(connection): Extension<Connection>| {
             let slot = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
-            connection.mark_authenticated(slot, Arc::default());
+            connection.mark_authenticated(slot, UserSlot::default());
         };
         let router = hello_router()
             .route("/authenticate", get(authenticate))

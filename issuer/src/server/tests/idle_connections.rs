@@ -10,7 +10,7 @@ const RETRY: &str = "HTTP/1.1 429 Too Many Requests\r\nRetry-After: 0\r\nConnect
 /// Starts a server, and opens a connection that it has accepted but that has sent nothing.
 async fn open_connection() -> (TestServer, TcpStream) {
     let limits = Limits {
-        serves_webhooks: true,
+        role: ListenerRole::Webhooks,
         max_connection_age: Duration::from_mins(5),
         shutdown_timeout: Duration::from_mins(5),
         ..limits()

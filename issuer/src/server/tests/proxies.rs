@@ -319,7 +319,7 @@ async fn cancel_resets_only_the_unread_stream() {
             open_streams
                 .lock()
                 .unwrap()
-                .push((connection.cancel_handle().clone(), body_dropped));
+                .push((connection.handle().clone(), body_dropped));
             Body::from_stream(stream::repeat_with(move || {
                 let _drop_guard = &drop_guard;
                 Ok::<_, Infallible>(vec![0; 10_000])
@@ -345,8 +345,8 @@ async fn cancel_resets_only_the_unread_stream() {
         unread_body.data().await.unwrap().unwrap();
     }
 
-    let (cancel_handle, body_dropped) = open_streams.lock().unwrap().remove(0);
-    cancel_handle.cancel();
+    let (handle, body_dropped) = open_streams.lock().unwrap().remove(0);
+    handle.cancel();
     assert!(timeout(TEST_TIMEOUT, body_dropped).await.unwrap().is_err());
     let reset = timeout(
         TEST_TIMEOUT,

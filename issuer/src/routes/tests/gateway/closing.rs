@@ -11,7 +11,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::*;
-use crate::server::{self, Limits};
+use crate::server::{self, Limits, ListenerRole};
 use crate::workers::Workers;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -65,8 +65,7 @@ impl Listener {
 
         let limits = Limits {
             max_connections: 8,
-            evicts_unauthenticated: true,
-            serves_webhooks: false,
+            role: ListenerRole::Public,
             handshake_timeout: TIMEOUT,
             header_timeout: TIMEOUT,
             max_connection_age: TIMEOUT,

@@ -51,7 +51,7 @@ impl ClientCredential {
 
 fn connection(certificate: Option<&[u8]>) -> Connection {
     let certificate = certificate.map(|der| ClientCertificate::parse(der).unwrap());
-    Connection::new(certificate, None, CancelHandle::default())
+    Connection::new(certificate, None, ConnectionHandle::default())
 }
 
 fn with_mode(yaml: &str, mode: &str) -> String {
@@ -392,7 +392,7 @@ async fn revocation_applies_to_every_auth_method() {
         assert!(
             clients
                 .iter()
-                .all(|(connection, _)| !connection.cancel_handle().is_cancelled())
+                .all(|(connection, _)| !connection.handle().is_cancelled())
         );
         fixture.issuer.set_clock_offset(0);
 
@@ -408,10 +408,7 @@ async fn revocation_applies_to_every_auth_method() {
         fixture.reauthorize_streams().await;
 
         for (connection, token) in &clients {
-            assert!(
-                connection.cancel_handle().is_cancelled(),
-                "{member} {token:?}"
-            );
+            assert!(connection.handle().is_cancelled(), "{member} {token:?}");
             assert_unauthorized(
                 fixture.list_pods_on(connection, *token).await,
                 "access was revoked",
@@ -539,8 +536,7 @@ async fn stricter_mode_invalidates_bearer_tokens() {
         assert_unauthorized(refusal, "no longer allows this bearer token");
         fixture.reauthorize_streams().await;
         assert!(
-            bearer_connection.cancel_handle().is_cancelled()
-                && !mtls_connection.cancel_handle().is_cancelled(),
+            bearer_connection.handle().is_cancelled() && !mtls_connection.handle().is_cancelled(),
             "{mode}"
         );
     }
@@ -573,7 +569,7 @@ async fn removing_a_key_closes_what_it_signed() {
             fixture.reauthorize_streams().await;
             clients
                 .each_ref()
-                .map(|(connection, _)| connection.cancel_handle().is_cancelled())
+                .map(|(connection, _)| connection.handle().is_cancelled())
         };
 
         // A routine rotation: the new keys sign, and the old ones are still listed.

@@ -84,7 +84,7 @@ impl GatewayFixture {
             .pem;
         let certificate =
             ClientCertificate::parse(&parse_x509_pem(pem.as_bytes()).unwrap().1.contents);
-        let connection = Connection::new(certificate, None, CancelHandle::default());
+        let connection = Connection::new(certificate, None, ConnectionHandle::default());
         let request = Request::get(EXEC).header(upgrade.0, upgrade.1);
         self.send_on(request, connection, Body::empty())
             .await

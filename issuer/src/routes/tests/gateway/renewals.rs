@@ -55,7 +55,7 @@ impl Watch {
             .revocations
             .mark_synced(NOW.add_seconds(seconds));
         self.fixture.gateway.reauthorize();
-        !self.connection.cancel_handle().is_cancelled()
+        !self.connection.handle().is_cancelled()
     }
 
     /// Obtains a token for `self.login` at this time.
@@ -176,6 +176,20 @@ async fn renewal_with_fewer_groups_closes_request() {
     watch.login.claims["groups"] = json!(["dev"]);
     let token = watch.token_at(500).await;
     assert_eq!(watch.present(PATHS[0], &token).await.1["openRequests"], 0);
+    assert!(!watch.is_open_at(500));
+}
+
+/// This replica learns of the lost group only from the request, as when another replica issued the
+/// credential.
+#[tokio::test]
+async fn request_with_fewer_groups_closes_older_request() {
+    let mut watch = Watch::open_with(|yaml| yaml + "gateway: {}\n").await;
+    watch.login.claims["groups"] = json!(["dev"]);
+    watch.fixture.gateway_token = watch.token_at(500).await;
+    assert!(watch.is_open_at(500));
+
+    assert_eq!(watch.fixture.list_pods(&[]).await.0, 200);
+
     assert!(!watch.is_open_at(500));
 }
 

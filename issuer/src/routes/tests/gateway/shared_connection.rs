@@ -15,7 +15,8 @@ use tokio_rustls::TlsConnector;
 
 use super::*;
 use crate::server::{
-    self, ClientAuthMode, Limits, ListenerConfig, TerminatingProxies, TlsVersion, TrustedProxies,
+    self, ClientAuthMode, Limits, ListenerConfig, ListenerRole, TerminatingProxies, TlsVersion,
+    TrustedProxies,
 };
 use crate::workers::{self, Workers};
 
@@ -56,8 +57,7 @@ impl Proxy {
         });
         let limits = Limits {
             max_connections: 8,
-            evicts_unauthenticated: true,
-            serves_webhooks: false,
+            role: ListenerRole::Public,
             handshake_timeout: TIMEOUT,
             header_timeout: TIMEOUT,
             max_connection_age: TIMEOUT,

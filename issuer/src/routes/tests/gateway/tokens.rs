@@ -81,7 +81,7 @@ async fn browser_token_expires() {
     let is_authenticated = |seconds| {
         fixture.issuer.set_clock_offset(seconds);
         let request = Request::get("/api").header("cookie", cookie);
-        let request = request.extension(Connection::new(None, None, CancelHandle::default()));
+        let request = request.extension(Connection::new(None, None, ConnectionHandle::default()));
         let request = request.extension(RemoteAddr("192.0.2.1:1".parse().unwrap()));
         let (head, ()) = request.body(()).unwrap().into_parts();
         fixture

@@ -42,7 +42,7 @@ use crate::routes::tests::gateway::csr_key_id;
 use crate::routes::tests::{
     CLIENT, CSR, IDP, NOW, OTHER_IDP, TestIssuer, URL, with_second_provider,
 };
-use crate::server::{CancelHandle, ClientCertificate, Connection, RemoteAddr};
+use crate::server::{ClientCertificate, Connection, ConnectionHandle, RemoteAddr};
 use crate::telemetry::audit::{AuditLog, Sink};
 
 /// How long replicas need to confirm their revocations after the clock has jumped, in seconds.
@@ -130,7 +130,7 @@ impl OpenStream {
     /// A followed log is cut off. A watch ends with an event that tells the user why.
     pub(super) fn is_closed(&mut self) -> bool {
         if self.kind == StreamKind::Log {
-            return self.connection.cancel_handle().is_cancelled();
+            return self.connection.handle().is_cancelled();
         }
 
         if let Some(Some(Ok(frame))) = self.body.frame().now_or_never() {
@@ -300,7 +300,7 @@ impl World {
             der: Box::default(),
             key_id: KEY_ID.clone(),
         };
-        let connection = Connection::new(Some(certificate), None, CancelHandle::default());
+        let connection = Connection::new(Some(certificate), None, ConnectionHandle::default());
         let request = Request::get(kind.path())
             .header("authorization", format!("Bearer {}", token.text))
             .extension(connection.clone())

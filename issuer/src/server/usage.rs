@@ -1,0 +1,47 @@
+//! Whether a connection has authenticated and is in use, which decides how long it stays open.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use tokio::sync::Notify;
+
+#[derive(Default)]
+pub(crate) struct Usage {
+    is_authenticated: AtomicBool,
+    uses: AtomicU64,
+    first_use: Notify,
+}
+
+impl Usage {
+    /// Records activity, which postpones the idle timeout.
+    pub(crate) fn mark_used(&self) {
+        if self.uses.fetch_add(1, Ordering::Relaxed) == 0 {
+            self.first_use.notify_one();
+        }
+    }
+
+    pub(super) fn mark_authenticated(&self) {
+        self.is_authenticated.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn is_authenticated(&self) -> bool {
+        self.is_authenticated.load(Ordering::Acquire)
+    }
+
+    /// Waits until the connection has been used. Only one caller may wait.
+    pub(super) async fn until_used(&self) {
+        self.first_use.notified().await;
+    }
+
+    /// Waits until the connection has been unused for a whole timeout period.
+    pub(super) async fn until_idle(&self, timeout: impl Fn() -> Duration) {
+        let mut previous_uses = 0;
+        loop {
+            tokio::time::sleep(timeout()).await;
+            let uses = self.uses.load(Ordering::Relaxed);
+            if std::mem::replace(&mut previous_uses, uses) == uses {
+                return;
+            }
+        }
+    }
+}
