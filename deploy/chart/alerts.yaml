@@ -64,6 +64,14 @@ groups:
     annotations:
       summary: Gateway requests are not reaching the API server
       description: The API server is down or rejects the issuer's credentials. Check the issuer's log for the cause.
+  - alert: GatepassMemoryShort
+    expr: increase(gatepass_gateway_closed_requests_total{reason="stalled"}[10m]) > 0
+    labels: {severity: warning}
+    annotations:
+      summary: A replica was near its memory limit, and closed requests that had stalled
+      description: >-
+        Many clients stopped reading, as when a VPN drops. If this recurs, raise the memory limit or add replicas. See
+        docs/reference/gateway.md#memory.
   - alert: GatepassNotificationsFailing
     expr: >-
       increase(gatepass_notifications_total{outcome="failed"}[30m]) > 0

@@ -278,6 +278,7 @@ fn spawn_server(router: Router, webhooks: &Webhooks) -> std::net::SocketAddr {
         header_timeout: Duration::from_secs(60),
         max_connection_age: Duration::from_secs(3600),
         shutdown_timeout: Duration::from_secs(1),
+        memory_use: || None,
     };
     std::thread::spawn(move || {
         let _runtime_guard = runtime.enter();

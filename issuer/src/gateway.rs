@@ -13,6 +13,7 @@
 //! | `access_review` | asks the API server about permissions |
 //! | `headers` | header filtering and the impersonation headers |
 //! | `registry` | tracks, limits and closes open requests |
+//! | `stall` | times bodies that nobody reads |
 //! | `ending` | decides how a closed request ends |
 //! | `shell_closer`, `watch_closer` | tells the user why a shell or a watch is closed |
 //! | `open_request`, `refusals`, `break_glass` | audit records, metrics and findings |
@@ -35,6 +36,7 @@ mod refusals;
 mod registry;
 mod rejection;
 mod shell_closer;
+mod stall;
 mod upload;
 mod watch_closer;
 
@@ -62,7 +64,7 @@ use http_body_util::BodyExt as _;
 use open_request::{MAX_PATH_LEN, OpenRequest};
 use pipeline::Pipeline;
 use refusals::{Attempt, RefusalLog};
-use registry::Registry;
+use registry::{CLOSE_TIMEOUT, Registry};
 pub(crate) use rejection::Rejection;
 use tokio::sync::Semaphore;
 use tokio::time::{interval, timeout};
@@ -70,6 +72,7 @@ use tokio::time::{interval, timeout};
 use crate::app::App;
 use crate::https::error_chain;
 use crate::kubernetes::api_server::{ApiServer, was_not_sent};
+use crate::memory::{self, MemoryUse};
 use crate::server::{Connection, RemoteAddr, UserSlot};
 
 /// Timeout for access reviews that the gateway sends to the API server.
@@ -197,6 +200,7 @@ impl Gateway {
                 .add(Arc::clone(&credential), handle, stream_path, now)?;
         let open_request =
             OpenRequest::new(Arc::clone(&self), registration, &request, &info, remote);
+        let request = request.map(|body| stall::time_upload(body, open_request.registration()));
 
         let pipeline = Pipeline {
             gateway: &self,
@@ -357,7 +361,21 @@ impl Gateway {
         }
     }
 
-    /// Periodically closes open requests that are no longer authorized. Never returns.
+    /// Closes stalled requests if `memory_use` reports that memory is short.
+    pub(crate) fn shed_stalled(&self, memory_use: MemoryUse) {
+        self.registry.shed_stalled(memory_use);
+    }
+
+    /// Tells the users of shells that the replica stops, and gives them a moment to read that,
+    /// unless `all_closed` completes sooner.
+    pub(crate) async fn close_shells(&self, all_closed: impl Future<Output = ()>) {
+        if self.registry.close_shells() {
+            let _timed_out = timeout(CLOSE_TIMEOUT, all_closed).await;
+        }
+    }
+
+    /// Periodically closes open requests that are no longer authorized, or that have stalled while
+    /// memory is short. Never returns.
     pub async fn reauthorize_streams(self: Arc<Self>) {
         let mut reauthorize_timer = interval(REAUTHORIZE_INTERVAL);
         let mut sweep_timer = interval(IDLE_SWEEP_INTERVAL);
@@ -366,7 +384,10 @@ impl Gateway {
 
         loop {
             tokio::select! {
-                _ = reauthorize_timer.tick() => self.reauthorize(),
+                _ = reauthorize_timer.tick() => {
+                    self.reauthorize();
+                    self.shed_stalled(memory::used_share);
+                }
                 _ = report_timer.tick() => self.refusals.report_left_out(),
                 _ = sweep_timer.tick() => {
                     app.activity.forget_idle(&registry.open_paths(), (app.clock)());

@@ -18,6 +18,7 @@
 //! | [`ca`] | signers, key generation and pod certificates |
 //! | [`kubernetes`], [`oidc`] | clients for the API server and for identity providers |
 //! | [`server`] | listeners, TLS, connection limits and graceful shutdown |
+//! | `memory` | chooses what to shed near the memory limit |
 //! | [`workers`] | the threads that serve client connections |
 //! | [`telemetry`] | audit log, metrics, findings and recent activity |
 //! | `https`, `sync`, [`clock`] | the outbound HTTPS client; locking; the only place that reads the time |
@@ -34,6 +35,7 @@ pub mod gateway;
 mod https;
 pub mod key_rotation;
 pub mod kubernetes;
+mod memory;
 pub mod notifications;
 pub mod oidc;
 pub mod routes;

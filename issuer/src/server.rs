@@ -3,6 +3,7 @@
 mod connection;
 mod handle;
 mod handler;
+mod pool;
 mod proxies;
 mod proxy_protocol;
 mod socket;
@@ -11,10 +12,8 @@ mod tls;
 mod unread_body;
 mod usage;
 
-use std::collections::VecDeque;
 use std::future::Future;
 use std::net::SocketAddr;
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -25,6 +24,7 @@ pub use connection::{Connection, UserSlot};
 pub use handle::ConnectionHandle;
 pub use handler::WEBHOOK_SHUTDOWN_TIME;
 use handler::{ConnectionHandler, MAX_WIDE_WINDOWS};
+use pool::Pool;
 use proxies::BodySlots;
 pub use proxies::{TerminatingProxies, TrustedProxies};
 pub use tls::{
@@ -34,14 +34,14 @@ pub use tls::{
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::task::JoinSet;
-use tokio::time::Instant;
 use tokio_rustls::rustls::ServerConfig;
 
+use crate::memory::MemoryUse;
 use crate::workers::Workers;
 
-/// Minimum age of a connection before it can be evicted. This leaves time for the handshake and a
-/// first request when thousands of clients reconnect after a restart.
-const MIN_EVICTION_AGE: Duration = Duration::from_secs(1);
+/// The length of the public listener's queue in the kernel, which `net.core.somaxconn` can lower.
+/// With Linux's defaults, the API server's queue is as long.
+const LISTEN_QUEUE_LEN: i32 = 4096;
 
 /// Who a listener's clients are, which decides when it may close their connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,12 +58,12 @@ pub enum ListenerRole {
 }
 
 /// Connection limits. Request limits are in [`gatepass_api::limit`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug)]
 pub struct Limits {
     pub role: ListenerRole,
     /// Maximum number of open connections. Further connections wait in the kernel's accept queue.
     /// Once a connection has [authenticated](Connection::mark_authenticated), it counts against the
-    /// gateway's limit instead.
+    /// gateway's limit instead. The public listener counts TLS handshakes separately.
     pub max_connections: usize,
     pub handshake_timeout: Duration,
     /// Timeout for reading request headers, which is also the idle timeout between requests.
@@ -76,6 +76,8 @@ pub struct Limits {
     pub max_connection_age: Duration,
     /// How long shutdown waits for requests in flight.
     pub shutdown_timeout: Duration,
+    /// Decides when [`ListenerRole::Public`] sheds unauthenticated connections.
+    pub memory_use: MemoryUse,
 }
 
 /// The client's address, stored in each request's extensions. Behind a trusted proxy, it is the
@@ -145,26 +147,41 @@ pub async fn serve(
     limits: Limits,
     workers: Workers,
     shutdown: impl Future<Output = ()>,
-) {
+) -> Unfinished {
+    let is_public = limits.role == ListenerRole::Public;
+    if is_public && let Err(error) = rustix::net::listen(&listener, LISTEN_QUEUE_LEN) {
+        tracing::warn!(%error, "failed to lengthen the queue of new connections");
+    }
+
+    let pool = Arc::new(Pool::new(limits.max_connections, limits.role));
+    let entrance = if is_public && tls.is_some() {
+        Arc::new(Pool::for_handshakes(limits.max_connections))
+    } else {
+        Arc::clone(&pool)
+    };
+
     let (stop_sender, stopping) = watch::channel(false);
     let mut acceptor = Acceptor {
         handler: ConnectionHandler {
             tls,
+            pool: Arc::clone(&pool),
             body_slots: BodySlots::default(),
             window_slots: Arc::new(Semaphore::new(MAX_WIDE_WINDOWS)),
             router,
             limits,
             stopping,
         },
-        slots: Arc::new(Semaphore::new(limits.max_connections)),
+        entrance,
         workers,
         connections: JoinSet::new(),
-        eviction_queue: VecDeque::new(),
     };
 
+    // API servers never count as authenticated, and closing their webhook calls could admit revoked
+    // users. So only the public listener sheds connections.
     tokio::select! {
         () = shutdown => {}
         () = acceptor.run(&listener) => {}
+        () = pool.shed_unauthenticated(limits.memory_use), if is_public => {}
     }
 
     // Drain the kernel's accept queue first. Closing the listener would reset the connections in
@@ -172,7 +189,7 @@ pub async fn serve(
     while let Ok(Ok((stream, remote))) =
         tokio::time::timeout(Duration::from_millis(1), listener.accept()).await
     {
-        let Ok(slot) = Arc::clone(&acceptor.slots).try_acquire_owned() else {
+        let Some(slot) = acceptor.entrance.try_reserve() else {
             break;
         };
         acceptor.spawn_connection(stream, remote, slot);
@@ -180,8 +197,8 @@ pub async fn serve(
     drop(listener);
 
     stop_sender.send_replace(true);
-    let all_closed = async { while acceptor.connections.join_next().await.is_some() {} };
-    if tokio::time::timeout(limits.shutdown_timeout, all_closed)
+    let mut unfinished = Unfinished(acceptor.connections);
+    if tokio::time::timeout(limits.shutdown_timeout, unfinished.closed())
         .await
         .is_err()
     {
@@ -189,28 +206,30 @@ pub async fn serve(
             "aborted in-flight requests that did not finish within limits.shutdownTimeout"
         );
     }
+    unfinished
+}
+
+/// The connections that were still open at the end of a shutdown. Dropping this closes them.
+pub struct Unfinished(JoinSet<()>);
+
+impl Unfinished {
+    pub(crate) async fn closed(&mut self) {
+        while self.0.join_next().await.is_some() {}
+    }
 }
 
 struct Acceptor {
     handler: ConnectionHandler,
-    slots: Arc<Semaphore>,
+    /// The pool that a new connection enters. On the public listener, it is only for handshakes.
+    entrance: Arc<Pool>,
     workers: Workers,
     connections: JoinSet<()>,
-    /// Eviction candidates with their start times, oldest first. Some may have closed or
-    /// authenticated since.
-    eviction_queue: VecDeque<(Instant, ConnectionHandle)>,
 }
 
 impl Acceptor {
     async fn run(&mut self, listener: &TcpListener) {
         loop {
-            let mut slot = pin!(Arc::clone(&self.slots).acquire_owned());
-            let slot = tokio::select! {
-                biased;
-                slot = slot.as_mut() => slot,
-                () = self.evict_oldest(), if self.handler.limits.role == ListenerRole::Public => slot.await,
-            };
-            let Ok(slot) = slot else { return };
+            let slot = self.entrance.reserve().await;
             match listener.accept().await {
                 Ok((stream, remote)) => self.spawn_connection(stream, remote, slot),
                 Err(error) => {
@@ -223,22 +242,6 @@ impl Acceptor {
         }
     }
 
-    /// Evicts the oldest unauthenticated connection, so that anonymous clients cannot lock users
-    /// out by holding connections open.
-    async fn evict_oldest(&mut self) {
-        while let Some((accepted_at, oldest)) = self.eviction_queue.front() {
-            if is_evictable(oldest) {
-                tokio::time::sleep_until(*accepted_at + MIN_EVICTION_AGE).await;
-            }
-            // The connection may have authenticated during the sleep.
-            if let Some((_, oldest)) = self.eviction_queue.pop_front()
-                && is_evictable(&oldest)
-            {
-                return oldest.cancel();
-            }
-        }
-    }
-
     fn spawn_connection(
         &mut self,
         stream: TcpStream,
@@ -246,12 +249,7 @@ impl Acceptor {
         slot: OwnedSemaphorePermit,
     ) {
         let handle = ConnectionHandle::default();
-        if self.eviction_queue.len() > 2 * self.handler.limits.max_connections {
-            self.eviction_queue
-                .retain(|(_, handle)| is_evictable(handle));
-        }
-        self.eviction_queue
-            .push_back((Instant::now(), handle.clone()));
+        self.entrance.enter(&handle);
 
         let handler = self.handler.clone();
         let remote = proxies::canonical(remote);
@@ -266,10 +264,6 @@ impl Acceptor {
 
         while self.connections.try_join_next().is_some() {}
     }
-}
-
-fn is_evictable(connection: &ConnectionHandle) -> bool {
-    connection.is_open() && !connection.usage().is_authenticated()
 }
 
 /// Waits until `stopping` is true or its sender is dropped.

@@ -33,6 +33,7 @@ data:
     {{- range $n, $panel := list
       (list "Requests through the gateway" "outcome" "sum by (outcome) (rate(gatepass_gateway_requests_total[5m]))")
       (list "In-flight requests, including watches and shells" "pod" "gatepass_gateway_open_requests")
+      (list "Requests that the gateway closed" "reason" "sum by (reason) (increase(gatepass_gateway_closed_requests_total[5m]))")
       (list "Certificates" "outcome" "sum by (outcome) (increase(gatepass_certificates_total[5m])) > 0")
       (list "Findings" "finding" "sum by (finding) (increase(gatepass_findings_total[5m]))")
       (list "Active revocations" "pod" "gatepass_revocations")

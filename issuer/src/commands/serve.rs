@@ -34,6 +34,7 @@ use crate::gateway::Gateway;
 use crate::key_rotation::Installation;
 use crate::kubernetes::api_server;
 use crate::kubernetes::store::{self, ConnectError, Store};
+use crate::memory;
 use crate::oidc::jwks::JwksSources;
 use crate::routes::{self, Health};
 use crate::server::{self, Limits, ListenerRole, Readiness, WEBHOOK_SHUTDOWN_TIME, wait_for_stop};
@@ -214,6 +215,7 @@ impl Replica {
             header_timeout: READ_TIMEOUT,
             max_connection_age: MAX_CONNECTION_AGE,
             shutdown_timeout: targets.startup.limits.shutdown_timeout.0,
+            memory_use: memory::used_share,
         };
         let readiness = Readiness::default();
         let health = routes::health_router(Health {
@@ -278,9 +280,9 @@ impl Replica {
             role: ListenerRole::Public,
             ..limits
         };
-        let router = routes::router(app, self.gateway);
+        let router = routes::router(app, self.gateway.clone());
         let tls = Some(targets.tls);
-        server::serve(
+        let mut unfinished = server::serve(
             listeners.clients,
             tls,
             router,
@@ -289,6 +291,10 @@ impl Replica {
             shutdown,
         )
         .await;
+        if let Some(gateway) = self.gateway {
+            gateway.close_shells(unfinished.closed()).await;
+        }
+        drop(unfinished);
 
         // Even if a client has used up the timeout, the webhooks must ask for their retries.
         let deadline = deadline.max(Instant::now() + WEBHOOK_SHUTDOWN_TIME);

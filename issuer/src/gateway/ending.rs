@@ -2,6 +2,40 @@
 
 use gatepass_core::flows::credential::AccessDenied;
 
+/// Why the gateway closes a request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum CloseReason {
+    Denied(AccessDenied),
+    /// The replica is short of memory, and the request holds buffers that nobody reads.
+    Stalled {
+        /// Whether the client's socket has been blocked for too long, and not just this request.
+        is_socket_blocked: bool,
+    },
+    /// The request has outlasted `limits.shutdownTimeout`.
+    Shutdown,
+}
+
+impl CloseReason {
+    /// The kind of reason, for audit records and metrics.
+    pub(super) fn label(&self) -> &'static str {
+        match self {
+            Self::Denied(denied) => denied.label(),
+            Self::Stalled { .. } => "stalled",
+            Self::Shutdown => "shutdown",
+        }
+    }
+
+    pub(super) fn message(&self) -> String {
+        match self {
+            Self::Denied(denied) => denied.message(),
+            Self::Stalled { .. } => {
+                "the request had stalled, and the replica was short of memory".to_owned()
+            }
+            Self::Shutdown => "the replica is restarting; open a new shell".to_owned(),
+        }
+    }
+}
+
 /// How far a request has got, which decides what its client can still be told.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
@@ -31,15 +65,28 @@ pub(super) enum Action {
     CancelRequest,
     /// Close the connection, unless other users share it.
     CancelConnection,
+    /// Reset the HTTP/2 stream, or the socket of the HTTP/1.1 connection.
+    ResetRequest,
+    /// Reset the socket, even if other users share it.
+    ResetConnection,
 }
 
-pub(super) fn action(stage: Stage, reason: &AccessDenied) -> Action {
-    match stage {
-        Stage::AwaitingResponse => Action::Reject,
-        Stage::JsonWatch | Stage::Shell => Action::Explain,
-        Stage::OpaqueWatch if is_routine(reason) => Action::EndCleanly,
-        Stage::Relaying | Stage::Overdue if is_routine(reason) => Action::CancelRequest,
-        Stage::OpaqueWatch | Stage::Relaying | Stage::Overdue => Action::CancelConnection,
+pub(super) fn action(stage: Stage, reason: &CloseReason) -> Action {
+    use CloseReason::{Denied, Shutdown, Stalled};
+
+    match (stage, reason) {
+        // A stalled client would not read a reason, and its response must not look complete.
+        (_, Stalled { is_socket_blocked }) if *is_socket_blocked => Action::ResetConnection,
+        (_, Stalled { .. }) => Action::ResetRequest,
+
+        (Stage::Shell, Shutdown) => Action::Explain,
+        (_, Shutdown) => Action::CancelRequest,
+
+        (Stage::AwaitingResponse, Denied(_)) => Action::Reject,
+        (Stage::JsonWatch | Stage::Shell, Denied(_)) => Action::Explain,
+        (Stage::OpaqueWatch, Denied(denied)) if is_routine(denied) => Action::EndCleanly,
+        (_, Denied(denied)) if is_routine(denied) => Action::CancelRequest,
+        (_, Denied(_)) => Action::CancelConnection,
     }
 }
 
@@ -55,6 +102,7 @@ fn is_routine(reason: &AccessDenied) -> bool {
 #[cfg(test)]
 mod tests {
     use Action::*;
+    use CloseReason::*;
     use Stage::*;
 
     use super::*;
@@ -85,14 +133,38 @@ mod tests {
             Explain,
             CancelConnection,
         ];
+        let shutdown = [
+            CancelRequest,
+            CancelRequest,
+            CancelRequest,
+            CancelRequest,
+            Explain,
+            CancelRequest,
+        ];
 
         for (reason, actions) in [
-            (AccessDenied::OpenTooLong, routine),
-            (AccessDenied::LostPermissions, routine),
-            (AccessDenied::NotRenewed, routine),
-            (AccessDenied::SessionExpired, lost_access),
-            (AccessDenied::ProviderRemoved, lost_access),
-            (AccessDenied::RevocationsUnknown("outage"), lost_access),
+            (Denied(AccessDenied::OpenTooLong), routine),
+            (Denied(AccessDenied::LostPermissions), routine),
+            (Denied(AccessDenied::NotRenewed), routine),
+            (Denied(AccessDenied::SessionExpired), lost_access),
+            (Denied(AccessDenied::ProviderRemoved), lost_access),
+            (
+                Denied(AccessDenied::RevocationsUnknown("outage")),
+                lost_access,
+            ),
+            (
+                Stalled {
+                    is_socket_blocked: false,
+                },
+                [ResetRequest; 6],
+            ),
+            (
+                Stalled {
+                    is_socket_blocked: true,
+                },
+                [ResetConnection; 6],
+            ),
+            (Shutdown, shutdown),
         ] {
             assert_eq!(
                 stages.map(|stage| action(stage, &reason)),

@@ -15,6 +15,7 @@ use gatepass_core::shell::exit::ExitStatusReader;
 use gatepass_core::shell::target::Target;
 use gatepass_recordings::storage::RecordingId;
 
+use super::ending::CloseReason;
 use super::headers::AUDIT_ID;
 use super::refusals::Attempt;
 use super::registry::Registration;
@@ -205,9 +206,9 @@ impl OpenRequest {
             path: &self.path,
             status: self.status.map(|status| status.as_u16()),
             seconds: self.started.elapsed().as_secs(),
-            closed: self.registration.close_reason().map(|denied| Closed {
-                reason: denied.label(),
-                message: denied.message(),
+            closed: self.registration.close_reason().map(|reason| Closed {
+                reason: reason.label(),
+                message: reason.message(),
             }),
             pod: self.describe_pod(),
         }
@@ -253,9 +254,11 @@ impl Drop for OpenRequest {
         self.registration.remove();
         app.metrics.add_in_flight(-1);
         if let Some(reason) = self.registration.close_reason() {
-            app.metrics.gateway_closed(reason);
-            if !self.is_forwarded {
-                self.refuse(&HeaderMap::new(), reason.clone().into());
+            app.metrics.gateway_closed(reason.label());
+            if !self.is_forwarded
+                && let CloseReason::Denied(denied) = reason
+            {
+                self.refuse(&HeaderMap::new(), denied.clone().into());
             }
         }
 

@@ -25,7 +25,7 @@ use super::open_request::OpenRequest;
 use super::upload::Upload;
 use super::{
     CredentialSource, Gateway, REVIEW_TIMEOUT, Rejection, cookie, delegation, headers, recording,
-    shell_closer, stream_response, upstream_failure, watch_closer, with_review_timeout,
+    shell_closer, stall, stream_response, upstream_failure, watch_closer, with_review_timeout,
 };
 use crate::kubernetes::api_server::{AllowMultiplexing, batched};
 use crate::server::Connection;
@@ -188,6 +188,7 @@ impl Pipeline<'_> {
         } else if self.info.is_watch() {
             response = watch_closer::explain_closing(response, open_request.registration());
         }
+        let response = response.map(|body| stall::time_response(body, open_request.registration()));
         Ok(stream_response(response, (open_request, permit)))
     }
 

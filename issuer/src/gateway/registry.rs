@@ -12,9 +12,10 @@ use gatepass_core::timestamp::Timestamp;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
-use super::ending::{self, Action, Stage};
+use super::ending::{self, Action, CloseReason, Stage};
 use super::headers;
 use super::rejection::Rejection;
+use crate::memory::{self, MemoryUse, Stopwatch};
 use crate::server::{ConnectionHandle, UserSlot};
 use crate::sync::lock;
 use crate::telemetry::activity::OpenPaths;
@@ -71,9 +72,13 @@ pub(super) struct Registration {
     renewed_until: AtomicI64,
     state: Mutex<State>,
     /// Why and when the request was closed.
-    closed: OnceLock<(AccessDenied, Instant)>,
+    closed: OnceLock<(CloseReason, Instant)>,
     /// See [`Self::until_closed`].
     closing: Notify,
+    /// Runs while the API server does not take the next chunk of the request's body.
+    pub(super) upload_wait: Stopwatch,
+    /// Runs while the client does not take the next chunk of the response.
+    pub(super) response_wait: Stopwatch,
 }
 
 struct State {
@@ -163,6 +168,8 @@ impl Registry {
             }),
             closed: OnceLock::new(),
             closing: Notify::new(),
+            upload_wait: Stopwatch::default(),
+            response_wait: Stopwatch::default(),
         });
         groups[index].requests.push(Arc::clone(&registration));
         Ok((registration, receiver))
@@ -195,7 +202,7 @@ impl Registry {
                 let renewed_until =
                     Timestamp::from_unix(request.renewed_until.load(Ordering::Relaxed));
                 if let Err(denied) = request.credential.check_renewed(renewed_until, grace, now) {
-                    request.close(denied);
+                    request.close(CloseReason::Denied(denied));
                 }
             }
         }
@@ -231,15 +238,57 @@ impl Registry {
                     }
 
                     match &outcome {
-                        Err(denied) => request.close(denied.clone()),
+                        Err(denied) => request.close(CloseReason::Denied(denied.clone())),
                         Ok(()) if now.since(request.opened_at) >= self.max_age => {
-                            request.close(AccessDenied::OpenTooLong)
+                            request.close(CloseReason::Denied(AccessDenied::OpenTooLong))
                         }
                         Ok(()) => request.connection.usage().mark_used(),
                     }
                 }
             }
         }
+    }
+
+    /// While memory is short, closes the requests that have stalled for the longest time.
+    pub(super) fn shed_stalled(&self, memory_use: MemoryUse) {
+        let now = Instant::now();
+        let mut stalls = Vec::new();
+        for user in self.active_users() {
+            for request in lock(&user.groups).iter().flat_map(|group| &group.requests) {
+                let stall = request.stall(now);
+                if !stall.is_zero() && request.close_reason().is_none() {
+                    stalls.push((stall, Arc::clone(request)));
+                }
+            }
+        }
+
+        let Some(shedding) = memory::choose(stalls, memory_use) else {
+            return;
+        };
+        for request in shedding.stalled {
+            let groups = lock(&request.user.groups);
+            let mut open_requests = groups.iter().flat_map(|group| &group.requests);
+            if open_requests.any(|open| Arc::ptr_eq(open, &request)) {
+                let is_socket_blocked =
+                    request.connection.blocked_time(now) >= shedding.tolerated_stall;
+                request.close(CloseReason::Stalled { is_socket_blocked });
+            }
+        }
+    }
+
+    /// Tells the users of shells that the replica stops. Returns whether there were any.
+    pub(super) fn close_shells(&self) -> bool {
+        let mut has_shells = false;
+        for user in self.active_users() {
+            for request in lock(&user.groups).iter().flat_map(|group| &group.requests) {
+                let is_shell = lock(&request.state).stage == Stage::Shell;
+                if is_shell {
+                    request.close(CloseReason::Shutdown);
+                }
+                has_shells |= is_shell;
+            }
+        }
+        has_shells
     }
 
     /// A user is the same across logins. Each break-glass certificate counts as a separate user.
@@ -275,7 +324,7 @@ impl RequestGroup {
 
     fn close(&self, denied: &AccessDenied) {
         for request in &self.requests {
-            request.close(denied.clone());
+            request.close(CloseReason::Denied(denied.clone()));
         }
     }
 }
@@ -328,11 +377,26 @@ impl Registration {
             group.requests.retain(|other| !Arc::ptr_eq(other, self));
             !group.requests.is_empty()
         });
+
+        // The request may have been shed together with another one on its connection.
+        if self.connection.is_reset() {
+            let reason = CloseReason::Stalled {
+                is_socket_blocked: true,
+            };
+            self.closed.get_or_init(|| (reason, Instant::now()));
+        }
+    }
+
+    /// How long the request has made no progress although data is waiting.
+    fn stall(&self, now: Instant) -> Duration {
+        let response_wait = self.response_wait.elapsed(now);
+        let response_stall = self.connection.response_stall(response_wait, now);
+        response_stall.max(self.upload_wait.elapsed(now))
     }
 
     /// Why the gateway has closed the request, if it has. The reason is set before the request is
     /// cancelled.
-    pub(super) fn close_reason(&self) -> Option<&AccessDenied> {
+    pub(super) fn close_reason(&self) -> Option<&CloseReason> {
         self.closed.get().map(|(reason, _)| reason)
     }
 
@@ -344,35 +408,42 @@ impl Registration {
     }
 
     /// Why the request was closed, if it should have ended by now.
-    fn overdue_reason(&self) -> Option<&AccessDenied> {
+    fn overdue_reason(&self) -> Option<&CloseReason> {
         let (reason, time) = self.closed.get()?;
         (time.elapsed() >= CLOSE_TIMEOUT).then_some(reason)
     }
 
-    fn close(&self, reason: AccessDenied) {
+    fn close(&self, reason: CloseReason) {
         self.closed.get_or_init(|| (reason.clone(), Instant::now()));
         self.end(&mut lock(&self.state), &reason);
     }
 
     /// Closes a request that has not ended itself.
-    fn abort(&self, reason: &AccessDenied) {
+    fn abort(&self, reason: &CloseReason) {
         let mut state = lock(&self.state);
         state.stage = Stage::Overdue;
         self.end(&mut state, reason);
     }
 
-    fn end(&self, state: &mut State, reason: &AccessDenied) {
+    fn end(&self, state: &mut State, reason: &CloseReason) {
         match ending::action(state.stage, reason) {
             Action::Reject => {
                 state.stage = Stage::Overdue;
-                let sender = state.denial_sender.take();
-                if sender.is_none_or(|sender| sender.send(reason.clone()).is_err()) {
+                let is_sent = match (state.denial_sender.take(), reason) {
+                    (Some(sender), CloseReason::Denied(denied)) => {
+                        sender.send(denied.clone()).is_ok()
+                    }
+                    _ => false,
+                };
+                if !is_sent {
                     self.end(state, reason);
                 }
             }
             Action::Explain | Action::EndCleanly => self.closing.notify_one(),
             Action::CancelRequest => self.connection.cancel_request(),
             Action::CancelConnection => self.connection.cancel(),
+            Action::ResetRequest => self.connection.reset_request(),
+            Action::ResetConnection => self.connection.reset(),
         }
     }
 }

@@ -189,6 +189,17 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn says_that_the_replica_is_restarting() {
+        let mut shell = Shell::open().await;
+        assert!(shell.registry.close_shells());
+
+        let mut output = Vec::new();
+        shell.client.read_to_end(&mut output).await.unwrap();
+        let reason = "Gatepass closed this shell: the replica is restarting; open a new shell";
+        assert_eq!(output, error_frames(reason));
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn does_not_wait_for_client_that_does_not_read() {
         let shell = Shell::open().await;
         let start = Instant::now();

@@ -11,11 +11,10 @@ use axum::http::header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE};
 use axum::response::Response;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
-use gatepass_core::flows::credential::AccessDenied;
 use serde_json::json;
 
 use super::Rejection;
-use super::ending::{self, Action, Stage};
+use super::ending::{self, Action, CloseReason, Stage};
 use super::registry::Registration;
 
 /// Makes a watch end with an `ERROR` event when its request is closed. Only an uncompressed stream
@@ -85,11 +84,11 @@ impl Watch {
         chunk
     }
 
-    fn last_chunk(&self, reason: &AccessDenied) -> Option<Result<Bytes, axum::Error>> {
-        match ending::action(self.stage, reason) {
-            Action::EndCleanly => None,
-            Action::Explain if self.is_between_events => {
-                let status = Rejection::from(reason.clone()).to_status();
+    fn last_chunk(&self, reason: &CloseReason) -> Option<Result<Bytes, axum::Error>> {
+        match (ending::action(self.stage, reason), reason) {
+            (Action::EndCleanly, _) => None,
+            (Action::Explain, CloseReason::Denied(denied)) if self.is_between_events => {
+                let status = Rejection::from(denied.clone()).to_status();
                 let event = json!({"type": "ERROR", "object": status});
                 Some(Ok(format!("{event}\n").into()))
             }
@@ -103,6 +102,7 @@ impl Watch {
 
 #[cfg(test)]
 mod tests {
+    use gatepass_core::flows::credential::AccessDenied;
     use serde_json::Value;
     use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
@@ -216,6 +216,13 @@ mod tests {
             assert!(watch.client.next().await.is_none());
             assert!(!watch.connection.is_cancelled());
         }
+    }
+
+    #[tokio::test]
+    async fn closing_the_shells_leaves_a_watch_open() {
+        let watch = OpenWatch::after("{}\n", &JSON);
+        assert!(!watch.registry.close_shells());
+        assert!(!watch.connection.is_cancelled());
     }
 
     #[tokio::test(start_paused = true)]

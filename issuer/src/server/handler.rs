@@ -33,6 +33,7 @@ use tower::{BoxError, ServiceExt as _};
 
 use super::connection::Connection;
 use super::handle::ConnectionHandle;
+use super::pool::Pool;
 use super::proxies::BodySlots;
 use super::socket::{Socket, Transport};
 use super::tls::{ClientCertificate, common_name};
@@ -47,6 +48,8 @@ use crate::clock;
 #[derive(Clone)]
 pub(super) struct ConnectionHandler {
     pub(super) tls: Option<SharedListenerConfig>,
+    /// The connections that have completed their handshake and have not authenticated.
+    pub(super) pool: Arc<Pool>,
     pub(super) body_slots: BodySlots,
     /// Permits for [`MAX_WIDE_WINDOWS`].
     pub(super) window_slots: Arc<Semaphore>,
@@ -86,6 +89,8 @@ impl ConnectionHandler {
     ) {
         let _unsupported = stream.set_nodelay(true);
         let _unsupported = enable_tcp_keepalive(&stream);
+        #[cfg(target_os = "linux")]
+        let _unsupported = settings::limit_unsent_bytes(&stream);
 
         let Some(config) = self.tls.as_ref().map(|tls| tls.load_full()) else {
             let peer = Peer {
@@ -110,9 +115,31 @@ impl ConnectionHandler {
             () = handle.cancelled() => return,
         };
 
+        let (slot, handle) = match self.limits.role {
+            ListenerRole::Public => self.leave_handshake_pool(slot, handle, &peer).await,
+            ListenerRole::Webhooks | ListenerRole::Health => (slot, handle),
+        };
+
         let certificate = client_certificate(&stream).and_then(ClientCertificate::parse);
         let connection = Connection::new(certificate, Some(slot), handle);
         self.into_active(peer, connection).serve(stream).await;
+    }
+
+    /// Moves a connection to [`Self::pool`]. It keeps its old slot while it waits for the new one,
+    /// but can no longer be evicted from there.
+    async fn leave_handshake_pool(
+        &self,
+        _handshake_slot: OwnedSemaphorePermit,
+        handshake_handle: ConnectionHandle,
+        peer: &Peer,
+    ) -> (OwnedSemaphorePermit, ConnectionHandle) {
+        drop(handshake_handle);
+
+        let mut handle = ConnectionHandle::default();
+        handle.is_shared = peer.is_terminating_proxy;
+        // Box the future, which would otherwise add its size to every open connection.
+        let slot = Box::pin(self.pool.admit(&handle)).await;
+        (slot, handle)
     }
 
     fn into_active(self, peer: Peer, connection: Connection) -> Arc<ActiveConnection> {
@@ -211,27 +238,30 @@ impl ActiveConnection {
         let this = Arc::clone(self);
         let service = service_fn(move |request| Arc::clone(&this).respond(request));
         let http = self.http_settings();
-        let (socket, owner) = Socket::new(stream);
+        let (socket, owner) = Socket::new(stream, self.connection.handle().clone());
         let mut http_connection =
             Box::pin(http.serve_connection_with_upgrades(TokioIo::new(socket), service));
 
         // `FuturesUnordered` gives this future its own waker, so it is not polled for each frame on
         // the connection.
         let mut drain_start = FuturesUnordered::from_iter([self.until_drain_starts()]);
-        tokio::select! {
+        let has_ended = tokio::select! {
             biased;
-            result = http_connection.as_mut() => return result,
-            _ = drain_start.next() => {}
-        }
+            result = http_connection.as_mut() => result.map(|()| true)?,
+            _ = drain_start.next() => false,
+        };
 
-        http_connection.as_mut().graceful_shutdown();
-        let shutdown_timeout = self.handler.limits.shutdown_timeout;
+        let closing = async {
+            // After the client's GOAWAY, hyper ends as soon as it has written the last response.
+            if has_ended {
+                drop(http_connection);
+                return self.deliver_unsent_data(&owner).await;
+            }
+            http_connection.as_mut().graceful_shutdown();
+            self.drain(http_connection, &owner).await
+        };
         // Box the future, which would otherwise add its size to every open connection.
-        Box::pin(timeout(
-            shutdown_timeout,
-            self.drain(http_connection, &owner),
-        ))
-        .await?
+        Box::pin(timeout(self.handler.limits.shutdown_timeout, closing)).await?
     }
 
     async fn respond(self: Arc<Self>, request: Request<Incoming>) -> Result<Response, Infallible> {

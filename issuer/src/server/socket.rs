@@ -10,21 +10,42 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 
+use super::ConnectionHandle;
 use crate::sync::lock;
 
+/// A shorter write does not count as progress. It is probably an HTTP/2 ping or window update, which
+/// even a stalled client receives.
+const MIN_PROGRESS_LEN: usize = 64;
+/// rustls buffers this much in front of a blocked socket.
+const TLS_BUFFER_LEN: usize = 64 * 1024;
+
 /// A TCP connection, with or without TLS.
-pub(super) trait Transport: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
+pub(super) trait Transport: AsyncRead + AsyncWrite + Unpin + Send + 'static {
+    fn tcp(&self) -> &TcpStream;
+}
 
-impl Transport for TcpStream {}
+impl Transport for TcpStream {
+    fn tcp(&self) -> &TcpStream {
+        self
+    }
+}
 
-impl Transport for Box<TlsStream<TcpStream>> {}
+impl Transport for Box<TlsStream<TcpStream>> {
+    fn tcp(&self) -> &TcpStream {
+        self.get_ref().0
+    }
+}
 
-/// Returns its stream to the [`Owner`] when it is dropped, so that the stream remains usable after
-/// hyper has finished with it. Reads and writes need no lock.
+/// Records whether the client reads. Returns its stream to the [`Owner`] when it is dropped, so that
+/// the stream remains usable after hyper has finished with it.
 pub(super) struct Socket<S: Transport> {
     /// `None` only while the socket is dropped.
     stream: Option<S>,
     owner: Arc<Owner<S>>,
+    connection: ConnectionHandle,
+    /// While the socket is blocked, the bytes that TLS may still accept although the client reads
+    /// nothing.
+    blocked: Option<usize>,
 }
 
 pub(super) struct Owner<S> {
@@ -45,7 +66,7 @@ impl<S> Owner<S> {
 }
 
 impl<S: Transport> Socket<S> {
-    pub(super) fn new(stream: S) -> (Self, Arc<Owner<S>>) {
+    pub(super) fn new(stream: S, connection: ConnectionHandle) -> (Self, Arc<Owner<S>>) {
         let owner = Arc::new(Owner {
             returned: Mutex::new(None),
             ignores_shutdown: AtomicBool::new(false),
@@ -53,6 +74,8 @@ impl<S: Transport> Socket<S> {
         let socket = Self {
             stream: Some(stream),
             owner: Arc::clone(&owner),
+            connection,
+            blocked: None,
         };
         (socket, owner)
     }
@@ -60,10 +83,36 @@ impl<S: Transport> Socket<S> {
     fn stream(&mut self) -> Pin<&mut S> {
         Pin::new(self.stream.as_mut().expect("only `drop` takes the stream"))
     }
+
+    fn record_write(&mut self, result: &Poll<io::Result<usize>>) {
+        let &Poll::Ready(Ok(len)) = result else {
+            return self.set_blocked(Some(0));
+        };
+
+        if len >= MIN_PROGRESS_LEN {
+            self.connection.progress().since_write.restart();
+        }
+        self.set_blocked(self.blocked.and_then(|room| room.checked_sub(len)));
+    }
+
+    fn set_blocked(&mut self, blocked: Option<usize>) {
+        let stopwatch = &self.connection.progress().blocked;
+        match (self.blocked, blocked) {
+            (None, Some(_)) => stopwatch.restart(),
+            (Some(_), None) => stopwatch.stop(),
+            _ => {}
+        }
+        self.blocked = blocked;
+    }
 }
 
 impl<S: Transport> Drop for Socket<S> {
     fn drop(&mut self) {
+        if self.connection.is_reset()
+            && let Some(stream) = &self.stream
+        {
+            let _already_closed = stream.tcp().set_zero_linger();
+        }
         *lock(&self.owner.returned) = self.stream.take();
     }
 }
@@ -84,7 +133,9 @@ impl<S: Transport> AsyncWrite for Socket<S> {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.stream().poll_write(context, bytes)
+        let result = self.stream().poll_write(context, bytes);
+        self.record_write(&result);
+        result
     }
 
     fn poll_write_vectored(
@@ -92,7 +143,9 @@ impl<S: Transport> AsyncWrite for Socket<S> {
         context: &mut Context<'_>,
         buffers: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.stream().poll_write_vectored(context, buffers)
+        let result = self.stream().poll_write_vectored(context, buffers);
+        self.record_write(&result);
+        result
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -100,7 +153,10 @@ impl<S: Transport> AsyncWrite for Socket<S> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.stream().poll_flush(context)
+        let result = self.stream().poll_flush(context);
+        let room = self.blocked.unwrap_or(TLS_BUFFER_LEN);
+        self.set_blocked(result.is_pending().then_some(room));
+        result
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {

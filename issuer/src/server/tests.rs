@@ -1,5 +1,6 @@
 //! Connection handling, tested over real sockets on ephemeral ports.
 
+mod crowds;
 mod http2;
 mod idle_connections;
 mod proxies;
@@ -38,13 +39,14 @@ fn limits() -> Limits {
         header_timeout: Duration::from_secs(60),
         max_connection_age: Duration::from_secs(60),
         shutdown_timeout: Duration::from_secs(5),
+        memory_use: || None,
     }
 }
 
 struct TestServer {
     address: SocketAddr,
     stop: oneshot::Sender<()>,
-    task: JoinHandle<()>,
+    task: JoinHandle<Unfinished>,
 }
 
 async fn start_server(

@@ -1,14 +1,17 @@
 //! Whether a connection has authenticated and is in use, which decides how long it stays open.
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 #[derive(Default)]
 pub(crate) struct Usage {
     is_authenticated: AtomicBool,
     uses: AtomicU64,
+    first_used_at: OnceLock<Instant>,
     first_use: Notify,
 }
 
@@ -16,8 +19,13 @@ impl Usage {
     /// Records activity, which postpones the idle timeout.
     pub(crate) fn mark_used(&self) {
         if self.uses.fetch_add(1, Ordering::Relaxed) == 0 {
+            self.first_used_at.get_or_init(Instant::now);
             self.first_use.notify_one();
         }
+    }
+
+    pub(super) fn first_used_at(&self) -> Option<Instant> {
+        self.first_used_at.get().copied()
     }
 
     pub(super) fn mark_authenticated(&self) {

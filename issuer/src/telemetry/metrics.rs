@@ -91,7 +91,12 @@ impl Default for Metrics {
             webhook_probes: Counters::new("outcome", ["passed", "failed", "not_tested"]),
             findings: Counters::new("finding", Finding::ALL.map(Finding::name)),
             requests: Counters::new("outcome", ["answered", "refused", "failed"]),
-            closed_requests: Counters::new("reason", AccessDenied::LABELS),
+            closed_requests: Counters::new(
+                "reason",
+                AccessDenied::LABELS
+                    .into_iter()
+                    .chain(["stalled", "shutdown"]),
+            ),
             recordings: Counter::default(),
             recording_failures: Counters::new("outcome", ["refused", "closed", "continued"]),
             notifications: Counters::new("outcome", ["delivered", "retried", "failed"]),
@@ -169,8 +174,8 @@ impl Metrics {
     }
 
     /// Counts an open request that the gateway closed.
-    pub fn gateway_closed(&self, reason: &AccessDenied) {
-        self.closed_requests.increment(reason.label());
+    pub fn gateway_closed(&self, reason: &'static str) {
+        self.closed_requests.increment(reason);
     }
 
     /// Counts `total` received audit events, of which `unreadable` could not be parsed.

@@ -311,8 +311,8 @@ impl Recorder {
         if state.status.code().is_some() {
             return None;
         }
-        if let Some(denied) = self.registration.close_reason() {
-            let reason = denied.message();
+        if let Some(reason) = self.registration.close_reason() {
+            let reason = reason.message();
             return Some(format!("the gateway closed the shell: {reason}"));
         }
         if let Some(message) = state.status.failure() {

@@ -43,6 +43,10 @@ use crate::workers::PerWorker;
 const MAX_REQUESTS: usize = 100;
 /// The flow-control window of one response, in bytes.
 const WINDOW: u32 = 256 * 1024;
+/// The window on connections that are opened while more than [`MAX_WIDE_RESPONSES`] are open. A burst
+/// of events fills the windows of stalled clients sooner than those clients can be shed.
+const NARROW_WINDOW: u32 = 64 * 1024;
+const MAX_WIDE_RESPONSES: usize = 500;
 /// The largest window that HTTP/2 allows.
 const CONNECTION_WINDOW: u32 = u32::MAX / 2;
 /// The same response header limit as on HTTP/1.1 connections.
@@ -65,6 +69,22 @@ pub(super) struct Http2Pool {
     /// Locked while a connection is being opened, so that a burst of requests opens no more
     /// connections than it needs.
     connections: PerWorker<Mutex<Vec<Expiring<SharedConnection>>>>,
+    open_responses: ResponseCount,
+}
+
+/// Counts the responses on all shared connections. Each holds a clone until it ends.
+#[derive(Clone, Default)]
+struct ResponseCount(Arc<()>);
+
+impl ResponseCount {
+    /// The window of each response on a new connection.
+    fn window(&self) -> u32 {
+        // The pool holds one clone itself.
+        if Arc::strong_count(&self.0) - 1 > MAX_WIDE_RESPONSES {
+            return NARROW_WINDOW;
+        }
+        WINDOW
+    }
 }
 
 /// A shared HTTP/2 connection. Each request holds a clone until its response ends.
@@ -108,6 +128,7 @@ impl Http2Pool {
             supports_http2: (url.scheme_str() == Some("https")).into(),
             url,
             connections: PerWorker::new(Mutex::default),
+            open_responses: ResponseCount::default(),
         }
     }
 
@@ -117,7 +138,7 @@ impl Http2Pool {
         let connection = timeout(self.connect_timeout, self.connection_with_room())
             .await
             .ok()?;
-        let response = async { Ok(connection?.send(head).await?) };
+        let response = async { Ok(connection?.send(head, self.open_responses.clone()).await?) };
         let log_failure = |error: &BoxError| {
             tracing::debug!(
                 error = error_chain(&**error),
@@ -166,7 +187,8 @@ impl Http2Pool {
             return Err(NO_HTTP2.into());
         }
 
-        let (sender, mut connection) = client_builder().handshake(tls).await?;
+        let builder = client_builder(self.open_responses.window());
+        let (sender, mut connection) = builder.handshake(tls).await?;
         let mut pings = connection
             .ping_pong()
             .expect("the ping handle is taken only once");
@@ -191,10 +213,10 @@ impl Http2Pool {
     }
 }
 
-fn client_builder() -> Builder {
+fn client_builder(window: u32) -> Builder {
     let mut builder = Builder::new();
     builder
-        .initial_window_size(WINDOW)
+        .initial_window_size(window)
         .initial_connection_window_size(CONNECTION_WINDOW)
         .max_header_list_size(MAX_HEADER_LEN)
         .enable_push(false)
@@ -215,11 +237,15 @@ impl SharedConnection {
             <= self.sender.current_max_send_streams().min(MAX_REQUESTS)
     }
 
-    async fn send(mut self, head: Request<()>) -> Result<Response<Body>, h2::Error> {
+    async fn send(
+        mut self,
+        head: Request<()>,
+        count: ResponseCount,
+    ) -> Result<Response<Body>, h2::Error> {
         let (response, _) = self.sender.send_request(head, true)?;
         Ok(response
             .await?
-            .map(|response| shared_body::new(response, self)))
+            .map(|response| shared_body::new(response, (self, count))))
     }
 }
 
@@ -269,6 +295,16 @@ mod tests {
         }
     }
 
+    #[test]
+    fn narrows_new_windows_while_more_than_500_responses_are_open() {
+        let count = ResponseCount::default();
+        let mut responses: Vec<_> = (0..501).map(|_| count.clone()).collect();
+        assert_eq!(count.window(), 64 * 1024);
+
+        responses.pop();
+        assert_eq!(count.window(), 256 * 1024);
+    }
+
     #[tokio::test]
     async fn respects_server_stream_limit() {
         let (client_io, server_io) = tokio::io::duplex(1024);
@@ -293,7 +329,10 @@ mod tests {
         let _second = pooled.clone();
         assert!(!pooled.has_room());
         let response = first
-            .send(Request::get("https://api.test/").body(()).unwrap())
+            .send(
+                Request::get("https://api.test/").body(()).unwrap(),
+                ResponseCount::default(),
+            )
             .await;
         let body = axum::body::to_bytes(response.unwrap().into_body(), 100).await;
         assert_eq!(body.unwrap(), "response body");
@@ -321,11 +360,11 @@ mod tests {
             }
         });
 
-        let (sender, connection) = client_builder().handshake(client_io).await.unwrap();
+        let (sender, connection) = client_builder(WINDOW).handshake(client_io).await.unwrap();
         tokio::spawn(connection);
         let (ref_count, request) = (Arc::default(), Request::get("https://api.test/").body(()));
         let response = SharedConnection { sender, ref_count }
-            .send(request.unwrap())
+            .send(request.unwrap(), ResponseCount::default())
             .await;
 
         let (mut chunks, mut received_len) = (response.unwrap().into_body().into_data_stream(), 0);

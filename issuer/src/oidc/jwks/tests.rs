@@ -89,6 +89,7 @@ impl FakeProvider {
             header_timeout: long_timeout,
             max_connection_age: long_timeout,
             shutdown_timeout: long_timeout,
+            memory_use: || None,
         };
         tokio::spawn(server::serve(
             listener,

@@ -165,6 +165,7 @@ async fn oversized_request_receives_413() {
         header_timeout: timeout,
         max_connection_age: timeout,
         shutdown_timeout: timeout,
+        memory_use: || None,
     };
 
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

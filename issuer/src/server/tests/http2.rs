@@ -271,3 +271,38 @@ async fn shutdown_does_not_wait_for_an_idle_http1_client() {
     stopped.expect("the server stops").unwrap();
     assert!(send(&mut idle, "").await.ends_with("hello"));
 }
+
+#[tokio::test]
+async fn accepts_window_updates_after_the_clients_goaway() {
+    let server = start_server(hello_router(), generous_limits(), None).await;
+    let mut client = RawClient::connect(&server).await;
+
+    client.send(&frame(GOAWAY, 0, 0, &[0; 8])).await;
+    assert_eq!(client.receive(DATA, 0).await, None);
+
+    // A closed socket would answer the first update with a reset, and a later one would fail.
+    for _ in 0..3 {
+        let update = frame(WINDOW_UPDATE, 0, 0, &1_u32.to_be_bytes());
+        client.send(&update).await;
+        skip_time(Duration::from_secs(10)).await;
+    }
+}
+
+#[tokio::test]
+async fn shutdown_writes_no_http1_response_to_an_http2_webhook_client() {
+    let limits = Limits {
+        role: ListenerRole::Webhooks,
+        ..generous_limits()
+    };
+    let server = start_server(hello_router(), limits, None).await;
+    let mut client = RawClient::connect(&server).await;
+
+    server.stop.send(()).unwrap();
+    client.receive(GOAWAY, 0).await.unwrap();
+    let ping = client.receive(PING, 0).await.unwrap();
+    client.send(&frame(PING, ACK, 0, &ping)).await;
+
+    let mut rest = Vec::new();
+    client.0.read_to_end(&mut rest).await.unwrap();
+    assert!(!String::from_utf8_lossy(&rest).contains("HTTP/1.1"));
+}

@@ -200,6 +200,21 @@ tests:
     - {labels: '{alertname="GatepassGatewayFailing", severity="critical"}', value: 1}
     - {labels: '{alertname="GatepassRevocationsNotEnforced", severity="critical"}', value: 1}
 
+- name: of the closed requests, only stalled ones raise an alert
+  interval: 1m
+  input_series:
+  - *running
+  - {series: 'gatepass_gateway_closed_requests_total{reason="revoked"}', values: 0+9x9}
+  - {series: 'gatepass_gateway_closed_requests_total{reason="stalled"}', values: 0x4 256x4}
+  promql_expr_test:
+  - expr: *firing
+    eval_time: 3m
+    exp_samples: []
+  - expr: *firing
+    eval_time: 6m
+    exp_samples:
+    - {labels: '{alertname="GatepassMemoryShort", severity="warning"}', value: 1}
+
 - name: storage fails
   interval: 1m
   input_series:

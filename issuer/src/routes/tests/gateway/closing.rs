@@ -70,6 +70,7 @@ impl Listener {
             header_timeout: TIMEOUT,
             max_connection_age: TIMEOUT,
             shutdown_timeout: TIMEOUT,
+            memory_use: || None,
         };
         let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = socket.local_addr().unwrap();

@@ -5,7 +5,7 @@ use std::future::{pending, poll_fn};
 
 use arc_swap::ArcSwap;
 use axum::body::Bytes;
-use futures_util::stream;
+use futures_util::{FutureExt as _, stream};
 use gatepass_core::policy::revocation::ValidRevocation;
 use h2::client::SendRequest;
 use h2::{RecvStream, SendStream};
@@ -14,6 +14,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 use super::*;
+use crate::memory::SPARED_STALLS;
 use crate::server::{
     self, ClientAuthMode, Limits, ListenerConfig, ListenerRole, TerminatingProxies, TlsVersion,
     TrustedProxies,
@@ -62,6 +63,7 @@ impl Proxy {
             header_timeout: TIMEOUT,
             max_connection_age: TIMEOUT,
             shutdown_timeout: TIMEOUT,
+            memory_use: || None,
         };
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let stream = TcpStream::connect(listener.local_addr().unwrap())
@@ -197,6 +199,53 @@ async fn revocation_resets_only_that_users_unread_stream() {
     }
     assert_eq!(proxy.whoami(&alice_token, "203.0.113.1").await, Err(401));
     assert!(proxy.whoami(&bob_token, "203.0.113.2").await.is_ok());
+}
+
+#[tokio::test]
+async fn shedding_resets_only_the_stalled_stream() {
+    let mut proxy = Proxy::connect().await;
+    let alice_token = proxy.bearer_token("alice").await;
+    let bob_token = proxy.bearer_token("bob").await;
+    let (_, mut bob_body, _) = proxy.open("/endless", &bob_token, "203.0.113.2").await;
+    let mut unread = Vec::new();
+    for _ in 0..=SPARED_STALLS {
+        unread.push(proxy.open("/endless", &alice_token, "203.0.113.1").await);
+    }
+
+    // Bob keeps reading, which must not count as progress of Alice's streams.
+    let mut read_as_bob = async || {
+        let chunk = bob_body.data().await.unwrap().unwrap();
+        let flow_control = bob_body.flow_control();
+        flow_control.release_capacity(chunk.len()).unwrap();
+    };
+    let mut first_reset = || {
+        let mut streams = unread.iter_mut();
+        streams
+            .find_map(|(_, _, stream)| poll_fn(|context| stream.poll_reset(context)).now_or_never())
+    };
+    let shed = async {
+        loop {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+            read_as_bob().await;
+            proxy.fixture.gateway.shed_stalled(|| Some(0.85));
+            if let Some(reset) = first_reset() {
+                return reset;
+            }
+        }
+    };
+    assert_eq!(
+        timeout(TIMEOUT, shed).await.unwrap().unwrap(),
+        h2::Reason::CANCEL
+    );
+
+    for _ in 0..100 {
+        read_as_bob().await;
+    }
+    assert!(proxy.whoami(&alice_token, "203.0.113.1").await.is_ok());
+    let app = &proxy.fixture.issuer.app;
+    let metrics = app.metrics.render(&app.revocations, NOW);
+    let (_, count) = metrics.split_once(r#"{reason="stalled"} "#).unwrap();
+    assert!(!count.starts_with('0'));
 }
 
 #[tokio::test]

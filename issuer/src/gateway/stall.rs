@@ -1,0 +1,141 @@
+//! Times how long a body's reader has left it waiting. hyper asks for the next chunk only once it has
+//! passed on the previous one, so a body has stalled from the moment that it returned a chunk until
+//! it is polled again. A body that has no data to offer, such as a quiet watch, has not stalled.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use axum::body::{Body, Bytes, HttpBody};
+use hyper::body::{Frame, SizeHint};
+
+use super::registry::Registration;
+use crate::memory::Stopwatch;
+
+/// A body of this size holds too little memory to be worth timing.
+const SMALL_BODY_LEN: u64 = 16 * 1024;
+
+type Direction = fn(&Registration) -> &Stopwatch;
+
+pub(super) fn time_upload(body: Body, registration: &Arc<Registration>) -> Body {
+    time(body, registration, |request| &request.upload_wait)
+}
+
+pub(super) fn time_response(body: Body, registration: &Arc<Registration>) -> Body {
+    time(body, registration, |request| &request.response_wait)
+}
+
+fn time(body: Body, registration: &Arc<Registration>, direction: Direction) -> Body {
+    if body.is_end_stream() || matches!(body.size_hint().upper(), Some(..=SMALL_BODY_LEN)) {
+        return body;
+    }
+
+    Body::new(TimedBody {
+        body,
+        registration: Arc::clone(registration),
+        direction,
+    })
+}
+
+struct TimedBody {
+    body: Body,
+    registration: Arc<Registration>,
+    direction: Direction,
+}
+
+impl TimedBody {
+    fn stopwatch(&self) -> &Stopwatch {
+        (self.direction)(&self.registration)
+    }
+}
+
+impl HttpBody for TimedBody {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        let frame = Pin::new(&mut self.body).poll_frame(context);
+        match frame {
+            Poll::Ready(Some(Ok(_))) => self.stopwatch().restart(),
+            _ => self.stopwatch().stop(),
+        }
+        frame
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+impl Drop for TimedBody {
+    /// hyper drops a body after its last chunk, and the request may last much longer.
+    fn drop(&mut self) {
+        self.stopwatch().stop();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+    use std::time::Duration;
+
+    use futures_util::{FutureExt as _, StreamExt as _, stream};
+    use http_body_util::BodyExt as _;
+    use tokio::time::advance;
+
+    use super::*;
+    use crate::gateway::registry::Registry;
+    use crate::gateway::tests::credential;
+    use crate::memory::SPARED_STALLS;
+    use crate::routes::tests::{NOW, TestIssuer};
+    use crate::server::ConnectionHandle;
+
+    /// Returns an upload whose only chunk so far has been taken.
+    fn start_upload(registration: &Arc<Registration>) -> Body {
+        let chunks = stream::iter([io::Result::Ok("chunk")]).chain(stream::pending());
+        let mut body = time_upload(Body::from_stream(chunks), registration);
+        assert!(body.frame().now_or_never().is_some());
+        body
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn sheds_only_the_upload_that_the_api_server_does_not_take() {
+        let registry = Registry::new(None);
+        let credential = Arc::new(credential(&TestIssuer::new().app, NOW));
+        let register = |connection: &ConnectionHandle| {
+            let added = registry.add(Arc::clone(&credential), connection.clone(), None, NOW);
+            added.unwrap().0
+        };
+        let connections = [(); 3].map(|()| ConnectionHandle::default());
+        let requests = connections.each_ref().map(register);
+        let sibling = register(&connections[0]);
+
+        let [_stalled, mut waiting_for_client, finished] = requests.each_ref().map(start_upload);
+        assert!(waiting_for_client.frame().now_or_never().is_none());
+        drop(finished);
+        advance(Duration::from_secs(1)).await;
+        let _newer =
+            [(); SPARED_STALLS].map(|()| start_upload(&register(&ConnectionHandle::default())));
+        advance(Duration::from_secs(60)).await;
+
+        registry.shed_stalled(|| Some(0.5));
+        assert!(!connections[0].is_reset());
+        registry.shed_stalled(|| Some(0.7));
+        assert_eq!(
+            connections.map(|connection| connection.is_reset()),
+            [true, false, false]
+        );
+
+        sibling.remove();
+        for request in [&requests[0], &sibling] {
+            assert_eq!(request.close_reason().unwrap().label(), "stalled");
+        }
+    }
+}
