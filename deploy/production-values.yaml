@@ -11,6 +11,10 @@ idp:
 # The gateway stays up while one pod is replaced.
 replicas: 2
 
+# A busy cluster neither starves the issuer's reads of revocations, nor preempts its pods.
+priority:
+  enabled: true
+
 # Limits how long a stolen copy of the keys works. Remove this if you set `signer`.
 keyRotation:
   interval: 90d

@@ -13,7 +13,9 @@
 //! | `access_review` | asks the API server about permissions |
 //! | `headers` | header filtering and the impersonation headers |
 //! | `registry` | tracks, limits and closes open requests |
-//! | `shell_closer` | tells the user why a shell is closed |
+//! | `stall` | times bodies that nobody reads |
+//! | `ending` | decides how a closed request ends |
+//! | `shell_closer`, `watch_closer` | tells the user why a shell or a watch is closed |
 //! | `open_request`, `refusals`, `break_glass` | audit records, metrics and findings |
 //! | `limits` | tells operators that a limit was reached |
 //! | `recording` | records `exec` and `attach` |
@@ -25,6 +27,7 @@ mod break_glass;
 pub(crate) mod cookie;
 mod credential_source;
 mod delegation;
+mod ending;
 mod headers;
 mod impersonation;
 mod limits;
@@ -35,6 +38,7 @@ mod refusals;
 mod registry;
 mod rejection;
 mod shell_closer;
+mod stall;
 mod upload;
 mod watch_closer;
 
@@ -62,7 +66,7 @@ use http_body_util::BodyExt as _;
 use open_request::{MAX_PATH_LEN, OpenRequest};
 use pipeline::Pipeline;
 use refusals::{Attempt, RefusalLog};
-use registry::Registry;
+use registry::{CLOSE_TIMEOUT, Registry};
 pub(crate) use rejection::Rejection;
 use tokio::sync::Semaphore;
 use tokio::time::{interval, timeout};
@@ -70,7 +74,8 @@ use tokio::time::{interval, timeout};
 use crate::app::App;
 use crate::https::error_chain;
 use crate::kubernetes::api_server::{ApiServer, was_not_sent};
-use crate::server::{Connection, RemoteAddr};
+use crate::memory::{self, MemoryUse};
+use crate::server::{Connection, RemoteAddr, UserSlot};
 
 /// Timeout for access reviews that the gateway sends to the API server.
 const REVIEW_TIMEOUT: Duration = Duration::from_secs(10);
@@ -190,14 +195,15 @@ impl Gateway {
 
         // Register the request before anything reaches the API server, so that access reviews also
         // count against the user's limit and are cancelled by a revocation.
-        let cancel_handle = connection.cancel_handle().clone();
+        let handle = connection.handle().clone();
         let now = (self.app.clock)();
         let (registration, denial) = self
             .registry
-            .add(Arc::clone(&credential), cancel_handle, stream_path, now)
+            .add(Arc::clone(&credential), handle, stream_path, now)
             .inspect_err(|rejection| limits::report(&self.app, &credential, rejection))?;
         let open_request =
             OpenRequest::new(Arc::clone(&self), registration, &request, &info, remote);
+        let request = request.map(|body| stall::time_upload(body, open_request.registration()));
 
         let pipeline = Pipeline {
             gateway: &self,
@@ -292,9 +298,9 @@ impl Gateway {
         connection: &Connection,
         credential: &Arc<GatewayCredential>,
     ) -> Result<(), Rejection> {
-        if !connection.cancel_handle().is_authenticated() {
+        if !connection.handle().usage().is_authenticated() {
             let user_slot = if connection.is_shared() {
-                Arc::default()
+                UserSlot::default()
             } else {
                 self.registry.count_connection(credential)?
             };
@@ -308,7 +314,7 @@ impl Gateway {
             connection.reassign_user_slot(|| self.registry.count_shared_connection(credential));
         }
 
-        connection.cancel_handle().mark_used();
+        connection.handle().usage().mark_used();
         Ok(())
     }
 
@@ -362,7 +368,21 @@ impl Gateway {
         }
     }
 
-    /// Periodically closes open requests that are no longer authorized. Never returns.
+    /// Closes stalled requests if `memory_use` reports that memory is short.
+    pub(crate) fn shed_stalled(&self, memory_use: MemoryUse) {
+        self.registry.shed_stalled(memory_use);
+    }
+
+    /// Tells the users of shells that the replica stops, and gives them a moment to read that,
+    /// unless `all_closed` completes sooner.
+    pub(crate) async fn close_shells(&self, all_closed: impl Future<Output = ()>) {
+        if self.registry.close_shells() {
+            let _timed_out = timeout(CLOSE_TIMEOUT, all_closed).await;
+        }
+    }
+
+    /// Periodically closes open requests that are no longer authorized, or that have stalled while
+    /// memory is short. Never returns.
     pub async fn reauthorize_streams(self: Arc<Self>) {
         let mut reauthorize_timer = interval(REAUTHORIZE_INTERVAL);
         let mut sweep_timer = interval(IDLE_SWEEP_INTERVAL);
@@ -371,7 +391,10 @@ impl Gateway {
 
         loop {
             tokio::select! {
-                _ = reauthorize_timer.tick() => self.reauthorize(),
+                _ = reauthorize_timer.tick() => {
+                    self.reauthorize();
+                    self.shed_stalled(memory::used_share);
+                }
                 _ = report_timer.tick() => self.refusals.report_left_out(),
                 _ = sweep_timer.tick() => {
                     app.activity.forget_idle(&registry.open_paths(), (app.clock)());

@@ -34,9 +34,10 @@ use crate::gateway::Gateway;
 use crate::key_rotation::Installation;
 use crate::kubernetes::api_server;
 use crate::kubernetes::store::{self, ConnectError, Store};
+use crate::memory;
 use crate::oidc::jwks::JwksSources;
 use crate::routes::{self, Health};
-use crate::server::{self, Limits, Readiness, WEBHOOK_SHUTDOWN_TIME, wait_for_stop};
+use crate::server::{self, Limits, ListenerRole, Readiness, WEBHOOK_SHUTDOWN_TIME, wait_for_stop};
 use crate::telemetry::audit::AuditLog;
 use crate::workers::Workers;
 
@@ -209,12 +210,12 @@ impl Replica {
         } = self;
         let limits = Limits {
             max_connections: targets.startup.limits.max_connections,
-            evicts_unauthenticated: false,
-            serves_webhooks: false,
+            role: ListenerRole::Health,
             handshake_timeout: READ_TIMEOUT,
             header_timeout: READ_TIMEOUT,
             max_connection_age: MAX_CONNECTION_AGE,
             shutdown_timeout: targets.startup.limits.shutdown_timeout.0,
+            memory_use: memory::used_share,
         };
         let readiness = Readiness::default();
         let health = routes::health_router(Health {
@@ -251,7 +252,7 @@ impl Replica {
             let router = routes::webhooks_router(app.clone());
             let limits = Limits {
                 max_connections: limits.max_connections.max(MIN_WEBHOOK_CONNECTIONS),
-                serves_webhooks: true,
+                role: ListenerRole::Webhooks,
                 ..limits
             };
             spawn_auxiliary(listener, Some(tls), router, limits);
@@ -276,12 +277,12 @@ impl Replica {
             deadline = Instant::now() + limits.shutdown_timeout;
         };
         let limits = Limits {
-            evicts_unauthenticated: true,
+            role: ListenerRole::Public,
             ..limits
         };
-        let router = routes::router(app, self.gateway);
+        let router = routes::router(app, self.gateway.clone());
         let tls = Some(targets.tls);
-        server::serve(
+        let mut unfinished = server::serve(
             listeners.clients,
             tls,
             router,
@@ -290,6 +291,10 @@ impl Replica {
             shutdown,
         )
         .await;
+        if let Some(gateway) = self.gateway {
+            gateway.close_shells(unfinished.closed()).await;
+        }
+        drop(unfinished);
 
         // Even if a client has used up the timeout, the webhooks must ask for their retries.
         let deadline = deadline.max(Instant::now() + WEBHOOK_SHUTDOWN_TIME);

@@ -15,6 +15,7 @@ use gatepass_core::shell::exit::ExitStatusReader;
 use gatepass_core::shell::target::Target;
 use gatepass_recordings::storage::RecordingId;
 
+use super::ending::CloseReason;
 use super::headers::AUDIT_ID;
 use super::refusals::Attempt;
 use super::registry::Registration;
@@ -219,9 +220,9 @@ impl OpenRequest {
             dry_run: self.is_dry_run,
             status: self.status.map(|status| status.as_u16()),
             seconds: self.started.elapsed().as_secs(),
-            closed: self.registration.close_reason().map(|denied| Closed {
-                reason: denied.label(),
-                message: denied.message(),
+            closed: self.registration.close_reason().map(|reason| Closed {
+                reason: reason.label(),
+                message: reason.message(),
             }),
             pod: self.describe_pod(),
         }
@@ -292,9 +293,11 @@ impl Drop for OpenRequest {
             if let Some(input) = &self.input {
                 input.discard();
             }
-            app.metrics.gateway_closed(reason);
-            if !self.is_forwarded {
-                self.refuse(&HeaderMap::new(), reason.clone().into());
+            app.metrics.gateway_closed(reason.label());
+            if !self.is_forwarded
+                && let CloseReason::Denied(denied) = reason
+            {
+                self.refuse(&HeaderMap::new(), denied.clone().into());
             }
         }
 

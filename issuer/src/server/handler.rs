@@ -6,7 +6,6 @@ mod settings;
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::UNIX_EPOCH;
@@ -16,7 +15,6 @@ use axum::body::Body;
 use axum::http::header::{CACHE_CONTROL, CONNECTION, DATE};
 use axum::http::{HeaderValue, Request, StatusCode, Version};
 use axum::response::{IntoResponse as _, Response};
-use closing::SharedStream;
 pub use closing::WEBHOOK_SHUTDOWN_TIME;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
@@ -26,7 +24,6 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 pub(super) use settings::MAX_WIDE_WINDOWS;
 use settings::{IDLE_TIMEOUT, enable_tcp_keepalive, exceeds_header_limits};
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, timeout};
@@ -34,17 +31,25 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tower::{BoxError, ServiceExt as _};
 
-use super::connection::{CancelHandle, Connection};
+use super::connection::Connection;
+use super::handle::ConnectionHandle;
+use super::pool::Pool;
 use super::proxies::BodySlots;
+use super::socket::{Socket, Transport};
 use super::tls::{ClientCertificate, common_name};
 use super::unread_body::UnreadBody;
-use super::{ClientName, Limits, ListenerConfig, RemoteAddr, SharedListenerConfig, proxy_protocol};
+use super::{
+    ClientName, Limits, ListenerConfig, ListenerRole, RemoteAddr, SharedListenerConfig,
+    proxy_protocol,
+};
 use crate::clock;
 
 /// State shared by all connections of a listener.
 #[derive(Clone)]
 pub(super) struct ConnectionHandler {
     pub(super) tls: Option<SharedListenerConfig>,
+    /// The connections that have completed their handshake and have not authenticated.
+    pub(super) pool: Arc<Pool>,
     pub(super) body_slots: BodySlots,
     /// Permits for [`MAX_WIDE_WINDOWS`].
     pub(super) window_slots: Arc<Semaphore>,
@@ -80,10 +85,12 @@ impl ConnectionHandler {
         stream: TcpStream,
         remote: SocketAddr,
         slot: OwnedSemaphorePermit,
-        cancel_handle: CancelHandle,
+        handle: ConnectionHandle,
     ) {
         let _unsupported = stream.set_nodelay(true);
         let _unsupported = enable_tcp_keepalive(&stream);
+        #[cfg(target_os = "linux")]
+        let _unsupported = settings::limit_unsent_bytes(&stream);
 
         let Some(config) = self.tls.as_ref().map(|tls| tls.load_full()) else {
             let peer = Peer {
@@ -92,7 +99,7 @@ impl ConnectionHandler {
                 negotiated_http2: false,
                 name: None,
             };
-            let connection = Connection::new(None, Some(slot), cancel_handle);
+            let connection = Connection::new(None, Some(slot), handle);
             return self.into_active(peer, connection).serve(stream).await;
         };
 
@@ -105,12 +112,34 @@ impl ConnectionHandler {
                 Ok(None) => return,
                 Err(_) => return tracing::debug!(%remote, "TLS handshake timed out"),
             },
-            () = cancel_handle.cancelled() => return,
+            () = handle.cancelled() => return,
+        };
+
+        let (slot, handle) = match self.limits.role {
+            ListenerRole::Public => self.leave_handshake_pool(slot, handle, &peer).await,
+            ListenerRole::Webhooks | ListenerRole::Health => (slot, handle),
         };
 
         let certificate = client_certificate(&stream).and_then(ClientCertificate::parse);
-        let connection = Connection::new(certificate, Some(slot), cancel_handle);
+        let connection = Connection::new(certificate, Some(slot), handle);
         self.into_active(peer, connection).serve(stream).await;
+    }
+
+    /// Moves a connection to [`Self::pool`]. It keeps its old slot while it waits for the new one,
+    /// but can no longer be evicted from there.
+    async fn leave_handshake_pool(
+        &self,
+        _handshake_slot: OwnedSemaphorePermit,
+        handshake_handle: ConnectionHandle,
+        peer: &Peer,
+    ) -> (OwnedSemaphorePermit, ConnectionHandle) {
+        drop(handshake_handle);
+
+        let mut handle = ConnectionHandle::default();
+        handle.is_shared = peer.is_terminating_proxy;
+        // Box the future, which would otherwise add its size to every open connection.
+        let slot = Box::pin(self.pool.admit(&handle)).await;
+        (slot, handle)
     }
 
     fn into_active(self, peer: Peer, connection: Connection) -> Arc<ActiveConnection> {
@@ -182,14 +211,14 @@ fn client_certificate(stream: &TlsStream<TcpStream>) -> Option<&[u8]> {
 }
 
 impl ActiveConnection {
-    async fn serve(self: Arc<Self>, stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) {
+    async fn serve(self: Arc<Self>, stream: impl Transport) {
         // Check for cancellation first, so that a cancelled connection never starts its next
         // request, which behind a proxy may be another user's.
-        let cancel_handle = self.connection.cancel_handle();
+        let handle = self.connection.handle();
         let result = tokio::select! {
             biased;
-            () = cancel_handle.cancelled() => return,
-            result = self.serve_http(SharedStream::new(stream)) => result,
+            () = handle.cancelled() => return,
+            result = self.serve_http(stream) => result,
         };
         if let Err(error) = result {
             return tracing::debug!(remote = %self.peer.address, %error, "connection failed");
@@ -200,38 +229,39 @@ impl ActiveConnection {
         };
         tokio::select! {
             () = tunnel => {}
-            () = cancel_handle.cancelled() => {}
+            () = handle.cancelled() => {}
         }
     }
 
     /// Serves requests until the connection is closed or upgraded.
-    async fn serve_http(
-        self: &Arc<Self>,
-        stream: SharedStream<impl AsyncRead + AsyncWrite + Unpin + Send + 'static>,
-    ) -> Result<(), BoxError> {
+    async fn serve_http(self: &Arc<Self>, stream: impl Transport) -> Result<(), BoxError> {
         let this = Arc::clone(self);
         let service = service_fn(move |request| Arc::clone(&this).respond(request));
         let http = self.http_settings();
+        let (socket, owner) = Socket::new(stream, self.connection.handle().clone());
         let mut http_connection =
-            pin!(http.serve_connection_with_upgrades(TokioIo::new(stream.clone()), service));
+            Box::pin(http.serve_connection_with_upgrades(TokioIo::new(socket), service));
 
         // `FuturesUnordered` gives this future its own waker, so it is not polled for each frame on
         // the connection.
         let mut drain_start = FuturesUnordered::from_iter([self.until_drain_starts()]);
-        tokio::select! {
+        let has_ended = tokio::select! {
             biased;
-            result = http_connection.as_mut() => return result,
-            _ = drain_start.next() => {}
-        }
+            result = http_connection.as_mut() => result.map(|()| true)?,
+            _ = drain_start.next() => false,
+        };
 
-        http_connection.as_mut().graceful_shutdown();
-        let shutdown_timeout = self.handler.limits.shutdown_timeout;
+        let closing = async {
+            // After the client's GOAWAY, hyper ends as soon as it has written the last response.
+            if has_ended {
+                drop(http_connection);
+                return self.deliver_unsent_data(&owner).await;
+            }
+            http_connection.as_mut().graceful_shutdown();
+            self.drain(http_connection, &owner).await
+        };
         // Box the future, which would otherwise add its size to every open connection.
-        Box::pin(timeout(
-            shutdown_timeout,
-            self.drain(http_connection, stream),
-        ))
-        .await?
+        Box::pin(timeout(self.handler.limits.shutdown_timeout, closing)).await?
     }
 
     async fn respond(self: Arc<Self>, request: Request<Incoming>) -> Result<Response, Infallible> {
@@ -256,8 +286,9 @@ impl ActiveConnection {
     async fn route(&self, mut request: Request<Body>) -> Result<Response, Infallible> {
         // Postpone the idle timeout. On a user's authenticated connection, the gateway does this
         // once it has authorized the request.
-        if self.peer.is_terminating_proxy || !self.connection.cancel_handle().is_authenticated() {
-            self.connection.cancel_handle().mark_used();
+        let usage = self.connection.handle().usage();
+        if self.peer.is_terminating_proxy || !usage.is_authenticated() {
+            usage.mark_used();
         }
 
         if exceeds_header_limits(&request) {
@@ -282,7 +313,7 @@ impl ActiveConnection {
     /// Whether the client may send another request after the current response.
     fn is_reusable(&self) -> bool {
         let limits = self.handler.limits;
-        let may_expire_while_idle = limits.serves_webhooks
+        let may_expire_while_idle = limits.role == ListenerRole::Webhooks
             && self.opened_at.elapsed() + IDLE_TIMEOUT >= limits.max_connection_age;
 
         self.connection.is_reusable() && !may_expire_while_idle

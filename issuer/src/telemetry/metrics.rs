@@ -113,7 +113,12 @@ impl Default for Metrics {
             webhook_probes: Counters::new("outcome", ["passed", "failed", "not_tested"]),
             findings: Counters::new("finding", Finding::ALL.map(Finding::name)),
             requests: Counters::new("outcome", ["answered", "refused", "failed"]),
-            closed_requests: Counters::new("reason", AccessDenied::LABELS),
+            closed_requests: Counters::new(
+                "reason",
+                AccessDenied::LABELS
+                    .into_iter()
+                    .chain(["stalled", "shutdown"]),
+            ),
             limited_requests: Counters::new("limit", GatewayLimit::ALL.map(GatewayLimit::label)),
             recordings: Counter::default(),
             recording_failures: Counters::new("outcome", ["refused", "closed", "continued"]),
@@ -198,8 +203,8 @@ impl Metrics {
     }
 
     /// Counts an open request that the gateway closed.
-    pub fn gateway_closed(&self, reason: &AccessDenied) {
-        self.closed_requests.increment(reason.label());
+    pub fn gateway_closed(&self, reason: &'static str) {
+        self.closed_requests.increment(reason);
     }
 
     /// Counts `total` received audit events, of which `unreadable` could not be parsed.

@@ -25,7 +25,7 @@ use crate::sync::lock;
 const SMALL_BODY_LEN: u64 = 16 * 1024;
 
 /// Whether a body is known to be too small to block its connection.
-pub(super) fn is_small(body: &Body) -> bool {
+pub(crate) fn is_small(body: &Body) -> bool {
     body.is_end_stream() || matches!(body.size_hint().upper(), Some(..=SMALL_BODY_LEN))
 }
 

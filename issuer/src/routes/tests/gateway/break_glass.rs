@@ -21,7 +21,7 @@ impl GatewayFixture {
         let signed = quorum.sign(key.public_key_raw(), NOW.add_seconds(3000).to_unix());
         let (_, pem) = parse_x509_pem(signed.pem.as_bytes()).unwrap();
         let certificate = ClientCertificate::parse(&pem.contents);
-        Connection::new(certificate, None, CancelHandle::default())
+        Connection::new(certificate, None, ConnectionHandle::default())
     }
 }
 

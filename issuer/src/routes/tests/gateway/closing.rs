@@ -11,7 +11,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::*;
-use crate::server::{self, Limits};
+use crate::server::{self, Limits, ListenerRole};
 use crate::workers::Workers;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -73,12 +73,12 @@ impl Listener {
 
         let limits = Limits {
             max_connections: 8,
-            evicts_unauthenticated: true,
-            serves_webhooks: false,
+            role: ListenerRole::Public,
             handshake_timeout: TIMEOUT,
             header_timeout: TIMEOUT,
             max_connection_age: TIMEOUT,
             shutdown_timeout: TIMEOUT,
+            memory_use: || None,
         };
         let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = socket.local_addr().unwrap();
