@@ -51,11 +51,12 @@ fn is_issuer_down(error: &Error) -> bool {
     }
 }
 
-/// The suggestion stays, because an API server may trust the kit.
+/// The suggestion stays, because an API server may trust the kit. Its command comes last, so that it
+/// is easy to copy.
 pub fn while_issuer_is_down(suggestion: &str) -> String {
     format!(
-        "{suggestion} (a kit that only the gateway accepts cannot help while the issuer is \
-         unavailable; then use an administrator's kubeconfig for the API server)"
+        "while the issuer is unavailable, a kit that only the gateway accepts cannot help, so use \
+         an administrator's kubeconfig for the API server. Otherwise, {suggestion}"
     )
 }
 

@@ -260,6 +260,7 @@ fn suggests_break_glass_on_outage_or_missing_issuer() {
         error.contains("503") && error.ends_with(OPEN_COMMAND),
         "{error}"
     );
+    assert!(error.contains("administrator's kubeconfig"), "{error}");
     assert_eq!(error.matches("next:").count(), 1, "{error}");
     let error = add_hint(Some(url), SERVER, Error::LoginTimeout(1));
     assert!(
