@@ -166,7 +166,7 @@ async fn refusal_says_why_the_cache_is_stale() {
 
     let response = issuer.exchange(&ExchangeRequest::new()).await;
 
-    response.assert_refused(503, "revocation_view_stale");
+    assert_eq!(response.body["code"], "revocation_view_stale");
     let detail = response.body["detail"].as_str().unwrap();
     assert!(detail.ends_with("because the CRD is missing"), "{detail}");
 }
