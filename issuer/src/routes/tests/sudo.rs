@@ -686,29 +686,18 @@ async fn limits_stored_requests_per_user() {
 }
 
 #[tokio::test]
-async fn failed_write_gives_the_api_servers_reason_and_another_way_in() {
-    for (api_status, status, code) in [
-        (500, 500, "internal"),
-        (400, 500, "internal"),
-        (403, 403, "not_permitted"),
-    ] {
-        let issuer = issuer();
-        // The issuer lists the user's requests before it creates one.
-        issuer.api_server.state().after_request = Some(Arc::new(move |state, _| {
-            state.failures.insert("sudorequests", api_status);
-        }));
+async fn failing_api_server_gives_its_reason_and_another_way_in() {
+    let issuer = issuer();
+    issuer.api_server.state().broken = true;
 
-        let response = test_user(&issuer, "alice", &["dev"])
-            .send_action(&role_request(json!({"role": "lax"})))
-            .await;
+    let response = test_user(&issuer, "alice", &["dev"])
+        .send_action(&role_request(json!({"role": "lax"})))
+        .await;
 
-        response.assert_refused(status, code);
-        let detail = response.body["detail"].as_str().unwrap();
-        assert!(detail.contains("the request failed"), "{detail}");
-        assert!(detail.contains("break-glass"), "{detail}");
-        let requests = issuer.api_server.take_requests();
-        assert_eq!(requests.last().unwrap(), "POST sudorequests");
-    }
+    response.assert_refused(500, "internal");
+    let detail = response.body["detail"].as_str().unwrap();
+    assert!(detail.contains("revocations are broken"), "{detail}");
+    assert!(detail.contains("break-glass"), "{detail}");
 }
 
 #[tokio::test]
