@@ -209,7 +209,8 @@ impl AccountReport {
         } else if status.accounts.is_empty() {
             Self::Notes(vec![
                 "No account was found for this name. One that tries to log in with it is then \
-                 blocked too."
+                 blocked too. An issuer forgets accounts when it restarts, so if the user could \
+                 change their name, also block them with `revoke --uid`."
                     .into(),
             ])
         } else {
