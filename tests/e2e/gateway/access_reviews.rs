@@ -64,14 +64,21 @@ fn record_history() -> PathBuf {
     };
     admin("create clusterrolebinding alice --clusterrole=cluster-admin --user=alice");
     admin("create secret generic db --from-literal=password=hunter2");
-    let claims = json!({"amr": ["phr"]});
-    let alice = json!({"groups": ["dev", "ops"], "claims": claims, "secondFactor": true});
+    let alice = json!({"groups": ["dev", "ops"], "secondFactor": true});
     world.idp.set_user("alice", &alice);
     world.idp.set_user("bob", &json!({"groups": ["dev"]}));
     let [alice, bob] = ["alice", "bob"].map(|name| world.machine_via_gateway(name));
     let quorum = trust_new_kit(&world.issuer);
 
+    // Only Alice's login reports a second factor.
+    let report_methods = |methods: &[&str]| {
+        let claims = json!({"authorization_code": {"amr": methods}});
+        world.idp.set(&json!({"tamper": claims}));
+    };
+    report_methods(&["pwd", "phr"]);
     alice.kubectl(&["get", "--raw", SECRET]).expect_ok();
+    report_methods(&["pwd"]);
+
     let roles = json!([{"role": "admin", "for": ["ops"], "login": {"acr": "phr"}}]);
     let issuer = world.issuer.restart_with(|config| config["sudo"] = roles);
     let other = issuer.replica("other");
