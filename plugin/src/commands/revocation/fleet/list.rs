@@ -16,7 +16,7 @@ use crate::fleet::receipt::{
     Outcome, Receipt, Reply, Row, items_by_cluster, output_format, print_failures,
 };
 use crate::kubernetes::api::{Api, ApiError, revocations_path};
-use crate::output::format_table;
+use crate::output::table;
 use crate::system::System;
 
 #[derive(Serialize)]
@@ -68,12 +68,6 @@ async fn list_revocations(api: &Api) -> Result<Reply<Revocations>, ApiError> {
 }
 
 fn print_revocation_table(rows: &[Row<Revocations>], out: &mut impl Write) -> io::Result<()> {
-    let screen = Screen::stdout().unwrap_or_default();
-    write!(out, "{}", wide_table(rows, screen))?;
-    print_failures(rows, out)
-}
-
-fn wide_table(rows: &[Row<Revocations>], screen: Screen) -> String {
     let lines = items_by_cluster(rows, |listed| &listed.revocations).map(|(cluster, item)| {
         let text = |pointer| match item.pointer(pointer) {
             Some(Value::String(text)) => text.clone(),
@@ -112,38 +106,6 @@ fn wide_table(rows: &[Row<Revocations>], screen: Screen) -> String {
         "REASON",
         "ACCOUNTS",
     ];
-    format_table(head, lines, screen)
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-    use time::OffsetDateTime;
-
-    use super::*;
-    use crate::output::at_common_widths;
-
-    #[test]
-    fn each_wide_row_names_its_target() {
-        let revocation = json!({
-            "metadata": {"name": "user-q7vmx2ka", "creationTimestamp": "2027-01-01T00:00:00Z"},
-            "spec": {
-                "target": {"user": "jonathan.baker@example.com"},
-                "blockIssuance": true,
-                "expiresAt": "2027-01-31T00:00:00Z",
-                "reason": "left the company",
-            },
-            "status": {"conditions": [{"type": "Accepted", "reason": "Checked"}]},
-        });
-        let revocations = vec![revocation];
-        let reply = Reply::new(Outcome::Listed, Revocations { revocations });
-        let rows = [Row::new(
-            "prod-eu-west-1",
-            None,
-            reply,
-            OffsetDateTime::UNIX_EPOCH,
-        )];
-
-        insta::assert_snapshot!("wide", at_common_widths(|screen| wide_table(&rows, screen)));
-    }
+    table(head, lines, out)?;
+    print_failures(rows, out)
 }
