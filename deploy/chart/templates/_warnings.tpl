@@ -47,6 +47,11 @@ WARNING: {{ $name }} has no effect, because {{ index $rule 1 }}.
 {{- end }}
 {{- end }}
 {{- end }}
+{{- range $index, $alias := $values.hostAliases }}
+{{- if not $alias.hostnames }}
+WARNING: hostAliases[{{ $index }}] has no effect, because it has no hostnames.
+{{- end }}
+{{- end }}
 {{- end }}
 
 {{- define "gatepass.overriddenValues" -}}

@@ -190,6 +190,10 @@ fn discarded_values_cause_a_warning() {
             "tls.secret has no effect",
         ),
         (
+            json!({"hostAliases": [{"ip": "10.96.0.20", "hostname": "idp.example.com"}]}),
+            "hostAliases[0] has no effect",
+        ),
+        (
             json!({"ingress": {"className": "nginx"}}),
             "ingress.className has no effect",
         ),
@@ -239,6 +243,7 @@ fn effective_values_cause_no_warning() {
             "config": {"listen": {"tls": {"authority": "/run/tls/ca.crt"}}},
         }),
         json!({"extraIdentityProviders": ci_providers(), "networkPolicy": {"egress": [{}]}}),
+        json!({"hostAliases": [{"ip": "10.96.0.20", "hostnames": ["idp.example.com"]}]}),
     ] {
         assert_eq!(warnings(&values), [""; 0], "{values}");
     }
