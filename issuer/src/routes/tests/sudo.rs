@@ -687,6 +687,20 @@ async fn limits_stored_requests_per_user() {
 }
 
 #[tokio::test]
+async fn refused_write_grants_no_role() {
+    let issuer = issuer();
+    issuer.api_server.state().denied = vec!["POST sudorequests"];
+
+    let response = test_user(&issuer, "alice", &["dev"])
+        .send_and_confirm(&role_request(json!({"role": "lax"})))
+        .await;
+
+    response.assert_refused(403, "not_permitted");
+    let detail = response.body["detail"].as_str().unwrap();
+    assert!(detail.contains("the request was denied"), "{detail}");
+}
+
+#[tokio::test]
 async fn failing_api_server_gives_its_reason_and_another_way_in() {
     let issuer = issuer();
     issuer.api_server.state().broken = true;
