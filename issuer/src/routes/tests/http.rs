@@ -347,7 +347,7 @@ async fn discovery_lists_each_provider() {
 }
 
 #[tokio::test]
-async fn hides_problem_detail_only_for_5xx() {
+async fn hides_problem_detail_for_5xx_except_stale_revocations() {
     let issuer = TestIssuer::new();
     for code in Code::ALL {
         let problem = Problem::new(code.clone(), "secret cause");
@@ -361,6 +361,7 @@ async fn hides_problem_detail_only_for_5xx() {
         let body = response.into_body().collect().await.unwrap().to_bytes();
         let body: gatepass_api::Problem = serde_json::from_slice(&body).unwrap();
         assert_eq!(body.code, *code);
-        assert_eq!(body.detail == "secret cause", code.status() < 500);
+        let is_public = code.status() < 500 || *code == Code::RevocationViewStale;
+        assert_eq!(body.detail == "secret cause", is_public);
     }
 }

@@ -326,6 +326,7 @@ async fn writes_audit_record_before_responding() {
         "credentialId",
         "cluster",
         "uid",
+        "process",
     ] {
         record.as_object_mut().unwrap().remove(member);
     }
@@ -333,7 +334,7 @@ async fn writes_audit_record_before_responding() {
         "time": "2026-09-21T14:13:20Z", "event": "certificate.issued", "remote": "",
         "identityProvider": ISSUER, "client": CLIENT, "subject": "subject-1", "tokenId": "token-1",
         "tokenIssued": "2026-09-21T14:13:20Z", "loginTime": "2026-09-21T14:13:20Z",
-        "proofId": r"proof\u{1b}[2J", "bound": true,
+        "proofId": r"proof\u{1b}[2J", "bound": true, "sequence": 1,
         "username": "idp:alice", "groups": ["sre", "dev"],
         "notBefore": "2026-09-21T14:11:20Z", "notAfter": "2026-09-21T14:23:20Z",
     });

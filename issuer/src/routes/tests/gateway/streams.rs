@@ -30,7 +30,17 @@ async fn open_record_nests_request_members_under_stream() {
     let [open_record] = fixture.take_records().await.try_into().unwrap();
     assert_eq!(open_record["event"], "gateway.opened");
     let members: Vec<_> = open_record.as_object().unwrap().keys().collect();
-    assert_eq!(members.len(), 6, "{members:?}");
+    let expected = [
+        "cluster",
+        "event",
+        "process",
+        "remote",
+        "requestId",
+        "sequence",
+        "stream",
+        "time",
+    ];
+    assert_eq!(members, expected);
     drop(watch);
     let [final_record] = fixture.take_records().await.try_into().unwrap();
     assert_eq!(final_record["event"], "gateway.passed");
