@@ -95,9 +95,11 @@ pub async fn renew_rejected(
 
     let renewed = replace(ctx, ctx.clock.now(), lock).await;
 
-    // No login starts while a credential is cached, so every command would get a 401.
+    // No login starts while a credential is cached, so every command would get a 401. But this
+    // context may name the wrong server, and the credential may still work in others.
     let needs_login = matches!(renewed, Err(Error::LoginRequired { .. }));
     if needs_login
+        && !probe::works_at_published_server(ctx, rejected).await
         && load_cached()?.as_ref() == Some(rejected)
         && let Err(error) = ctx.store.delete(&ctx.credential_entry())
     {

@@ -27,8 +27,7 @@ pub(super) async fn is_rejected(
             return request_api(server, None, credential).await;
         }
 
-        let server = published_server(ctx).await?;
-        request_api(server, ctx.settings.proxy_ca.as_deref(), credential).await
+        request_published_api(ctx, credential).await
     };
 
     let status = timeout(TIMEOUT, request).await.ok().flatten();
@@ -37,6 +36,23 @@ pub(super) async fn is_rejected(
         "checked whether the cluster rejects the credential"
     );
     status == Some(StatusCode::UNAUTHORIZED)
+}
+
+/// Whether the server that the issuer publishes accepts the credential.
+pub(super) async fn works_at_published_server(
+    ctx: &AuthContext<'_>,
+    credential: &ExecCredential,
+) -> bool {
+    let status = timeout(TIMEOUT, request_published_api(ctx, credential)).await;
+    matches!(status, Ok(Some(StatusCode::OK)))
+}
+
+async fn request_published_api(
+    ctx: &AuthContext<'_>,
+    credential: &ExecCredential,
+) -> Option<StatusCode> {
+    let server = published_server(ctx).await?;
+    request_api(server, ctx.settings.proxy_ca.as_deref(), credential).await
 }
 
 /// The server that kubectl names, if it can be verified. The kubeconfig's CA is good enough for

@@ -306,9 +306,10 @@ fn keeps_credential_if_renewal_fails() {
     assert!(client.home.ui.output().contains("could not be renewed"));
 }
 
-/// A client whose session needs a refresh, to which the identity provider gives this response.
-fn client_with_provider(response: Response) -> Client {
-    let client = Client::with_issuer(&[401], |_, _| Vec::new());
+/// A client whose session needs a refresh, to which the identity provider gives this response. The
+/// cluster responds with `statuses`.
+fn client_with_provider(statuses: &[u16], response: Response) -> Client {
+    let client = Client::with_issuer(statuses, |_, discovery| vec![discovery]);
     let provider = fake_server(vec![response]);
     let ctx = client.home.trusted(|trusted| {
         trusted.certificate_authority = Some(client.issuer.ca.clone());
@@ -324,7 +325,7 @@ fn client_with_provider(response: Response) -> Client {
 
 #[test]
 fn deletes_rejected_credential_if_provider_has_ended_session() {
-    let client = client_with_provider((400, json!({"error": "invalid_grant"})));
+    let client = client_with_provider(&[401, 401], (400, json!({"error": "invalid_grant"})));
 
     let error = client.call_twice().unwrap_err();
 
@@ -334,8 +335,18 @@ fn deletes_rejected_credential_if_provider_has_ended_session() {
 }
 
 #[test]
+fn keeps_credential_that_only_another_server_rejects() {
+    let client = client_with_provider(&[401, 200], (400, json!({"error": "invalid_grant"})));
+
+    assert_eq!(client.call_twice().unwrap(), "old");
+
+    assert_eq!(client.cached().token.unwrap(), "old");
+    assert!(client.home.ui.output().contains("invalid_grant"));
+}
+
+#[test]
 fn keeps_rejected_credential_during_outage_of_provider() {
-    let client = client_with_provider((503, json!({})));
+    let client = client_with_provider(&[401], (503, json!({})));
 
     assert_eq!(client.call_twice().unwrap(), "old");
 
