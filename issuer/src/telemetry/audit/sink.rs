@@ -1,5 +1,6 @@
 //! Writes audit records on a dedicated thread, so that a slow disk does not block other requests.
 
+use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{self, Write};
 use std::num::NonZeroU64;
@@ -12,7 +13,7 @@ use data_encoding::HEXLOWER;
 use prometheus_client::metrics::counter::Counter;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
-use super::{Audited, Line, LogRateLimiter, Record, Unavailable};
+use super::{Audited, Event, Line, LogRateLimiter, Record, Unavailable};
 
 /// The maximum number of queue entries. When the queue is full, certificate requests are rejected,
 /// which bounds memory use.
@@ -26,6 +27,8 @@ const MAX_GATEWAY_REFUSALS: usize = 256;
 const MAX_SECRET_READS: usize = 512;
 /// The maximum number of queue entries per write.
 const MAX_BATCH_SIZE: usize = 256;
+/// Each write has only a few reads of Secrets, so that they do not delay a login if the log is slow.
+const MAX_READS_PER_BATCH: usize = 16;
 /// How long a request waits for its record to be written.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -53,6 +56,7 @@ impl Sink for io::Stdout {
 struct QueueEntry {
     lines: Vec<u8>,
     record_count: usize,
+    is_secret_read: bool,
     /// Reports whether the write succeeded. `None` for a best-effort record.
     result_sender: Option<oneshot::Sender<bool>>,
     /// The queue permit of a best-effort record.
@@ -119,6 +123,7 @@ impl AuditLog {
         let entry = QueueEntry {
             lines: self.to_line(record, self.take_sequence(1))?,
             record_count: 1,
+            is_secret_read: false,
             result_sender: Some(result_sender),
             _permit: None,
         };
@@ -195,6 +200,9 @@ impl AuditLog {
         let entry = QueueEntry {
             lines,
             record_count: records.len(),
+            is_secret_read: records
+                .iter()
+                .all(|it| matches!(it.event, Event::SecretRead)),
             result_sender: None,
             _permit: Some(permit),
         };
@@ -226,9 +234,8 @@ fn try_acquire(slots: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, Unavailab
 fn run_writer(mut sink: impl Sink, entries: &Receiver<QueueEntry>, lost: &Counter) {
     // A failed write can leave half a line. A newline then separates it from the next record.
     let mut write_failed = false;
-    while let Ok(first) = entries.recv() {
-        let mut batch = vec![first];
-        batch.extend(entries.try_iter().take(MAX_BATCH_SIZE - 1));
+    let mut waiting_reads = VecDeque::new();
+    while let Some(batch) = next_batch(entries, &mut waiting_reads) {
         let mut lines = if write_failed {
             b"\n".to_vec()
         } else {
@@ -249,6 +256,35 @@ fn run_writer(mut sink: impl Sink, entries: &Receiver<QueueEntry>, lost: &Counte
             let _receiver_dropped = sender.send(!write_failed);
         }
     }
+}
+
+/// Waits for entries to write. Other records overtake the reads of Secrets that do not fit into the
+/// batch. Returns `None` once the log was dropped and everything is written.
+fn next_batch(
+    entries: &Receiver<QueueEntry>,
+    waiting_reads: &mut VecDeque<QueueEntry>,
+) -> Option<Vec<QueueEntry>> {
+    let first = if waiting_reads.is_empty() {
+        Some(entries.recv().ok()?)
+    } else {
+        None
+    };
+
+    let mut read_count = waiting_reads.len().min(MAX_READS_PER_BATCH);
+    let mut batch: Vec<_> = waiting_reads.drain(..read_count).collect();
+    for entry in first.into_iter().chain(entries.try_iter()) {
+        if entry.is_secret_read && read_count == MAX_READS_PER_BATCH {
+            waiting_reads.push_back(entry);
+            continue;
+        }
+
+        read_count += usize::from(entry.is_secret_read);
+        batch.push(entry);
+        if batch.len() == MAX_BATCH_SIZE {
+            break;
+        }
+    }
+    Some(batch)
 }
 
 #[cfg(test)]

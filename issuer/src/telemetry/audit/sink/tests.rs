@@ -5,7 +5,6 @@ use gatepass_core::audit_context::AuditContext;
 
 use super::*;
 use crate::routes::tests::MemorySink;
-use crate::telemetry::audit::Event;
 use crate::telemetry::log::capture::CapturedLog;
 
 /// A sink that writes half of its input and then fails, while `broken` is set.
@@ -312,4 +311,27 @@ async fn secret_reads_displace_no_other_record() {
         );
     }
     assert_eq!(log.lost.get(), 0);
+}
+
+#[test]
+fn login_does_not_wait_for_a_backlog_of_secret_reads() {
+    let sink = MemorySink::default();
+    let (log, writer) = AuditLog::start(sink.clone()).unwrap();
+    let audit_context = AuditContext::default();
+
+    let blocked_sink = sink.lines.lock().unwrap();
+    for _ in 0..MAX_SECRET_READS {
+        log.record_secret_read(|_| Record {
+            event: Event::SecretRead,
+            ..record_with_id("read", &audit_context)
+        });
+    }
+    log.record_best_effort(&record_with_id("login", &audit_context));
+    drop((blocked_sink, log));
+    writer.join().unwrap();
+
+    let records = sink.records();
+    let position = records.iter().position(|it| it["requestId"] == "login");
+    assert!(position.unwrap() <= 2 * MAX_READS_PER_BATCH, "{position:?}");
+    assert_eq!(records.len(), MAX_SECRET_READS + 1);
 }
