@@ -432,8 +432,8 @@ pub struct Allowed {
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 pub struct Limits {
     /// The maximum number of open connections, from 1 to 100000. Further connections wait in the
-    /// kernel's queue. Four times as many may be in their TLS handshake, but no more than a quarter
-    /// of the limit on open files. The webhook port counts its connections separately, and allows at
+    /// kernel's queue. Up to four times as many may be in their TLS handshake, depending on
+    /// the limit on open files. The webhook port counts its connections separately, and allows at
     /// least 256. Defaults to 1024. Changes require a restart.
     pub max_connections: usize,
     /// How long shutdown waits for in-flight requests, from 1s to 2m. Defaults to 30s. Changes

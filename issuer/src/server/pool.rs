@@ -139,10 +139,11 @@ fn is_evictable(connection: &ConnectionHandle) -> bool {
 }
 
 /// Handshakes get at most a quarter of the file descriptors, because users and the API server need
-/// the others.
+/// the others. They never get fewer than `max_connections`, which the operator has chosen.
 fn max_handshakes(max_connections: usize, max_open_files: Option<u64>) -> usize {
     let affordable = max_open_files.and_then(|limit| usize::try_from(limit / 4).ok());
-    (HANDSHAKES_PER_CONNECTION * max_connections).min(affordable.unwrap_or(usize::MAX))
+    let wanted = HANDSHAKES_PER_CONNECTION * max_connections;
+    affordable.map_or(wanted, |count| count.clamp(max_connections, wanted))
 }
 
 #[cfg(test)]
@@ -154,10 +155,10 @@ mod tests {
 
     #[test]
     fn handshakes_leave_most_file_descriptors_free() {
-        let limits = [None, Some(1 << 20), Some(4096)];
+        let limits = [None, Some(1 << 20), Some(8192), Some(1024)];
         assert_eq!(
             limits.map(|limit| max_handshakes(1024, limit)),
-            [4096, 4096, 1024]
+            [4096, 4096, 2048, 1024]
         );
     }
 
