@@ -292,12 +292,19 @@ impl Store {
             tracing::error!(name, %problem, "ignoring an invalid revocation");
         }
 
-        let api = &self.resource.api;
-        let parameters = PatchParams::default();
-        match api
-            .patch_status(name, &parameters, &Patch::Merge(patch))
-            .await
-        {
+        // The watch's connections are known to work, whereas a new one may reach an API server that
+        // has lost etcd. The patch names a version, so it is safe to repeat.
+        let (parameters, patch) = (PatchParams::default(), Patch::Merge(patch));
+        let mut result = self.quick.api.patch_status(name, &parameters, &patch).await;
+        if !matches!(result, Ok(_) | Err(kube::Error::Api(_))) {
+            result = self
+                .resource
+                .api
+                .patch_status(name, &parameters, &patch)
+                .await;
+        }
+
+        match result {
             Ok(stored) => {
                 self.observations
                     .is_error_logged

@@ -124,7 +124,7 @@ impl Store {
     }
 
     /// Lists all revocations, and puts them into effect. Then has the status checked for those that
-    /// have changed since the version `changed_after`.
+    /// are unconfirmed, or have changed since the version `changed_after`.
     pub(super) async fn list(
         &self,
         client: &ResourceClient,
@@ -141,8 +141,9 @@ impl Store {
             list_len.fetch_max(snapshot.len(), Ordering::Relaxed);
 
             let is_changed = parse_version(&revocation.version) > changed_after;
+            let is_settled = revocation.status.is_enforced() && !is_changed;
             let has_room = outdated.len() < STATUS_QUEUE_SIZE;
-            if is_changed && has_room && self.may_need_status(&revocation) {
+            if !is_settled && has_room && self.may_need_status(&revocation) {
                 outdated.push(revocation);
             }
         });

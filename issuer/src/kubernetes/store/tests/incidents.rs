@@ -74,6 +74,10 @@ impl Fixture {
         }
     }
 
+    fn has_status(&self, name: &str) -> bool {
+        self.api_server.state().objects[name]["status"].is_object()
+    }
+
     fn is_recent(&self) -> bool {
         self.cache_age().is_some_and(|age| age <= BOUND)
     }
@@ -264,4 +268,34 @@ async fn stuck_watch_does_not_confirm_thousands_of_revocations() {
     };
     fixture.holds_for(40, is_honest).await;
     assert!(fixture.is_blocked("bob"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn status_is_written_although_new_connections_fail() {
+    let mut fixture = Fixture::new();
+    let new_connections = fixture.api_server.new_link();
+    new_connections.set_cut_off(true);
+    let store = Arc::get_mut(&mut fixture.store).unwrap();
+    store.resource = ResourceClient::gatepass(new_connections.client(), KIND);
+    fixture.insert("bob", block_of("bob"));
+
+    tokio::spawn(Arc::clone(&fixture.store).watch_forever());
+    fixture.advance_clocks(5).await;
+
+    assert!(fixture.has_status("bob"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_list_repeats_a_status_that_could_not_be_written() {
+    let fixture = Fixture::running_with(0).await;
+    fixture.api_server.state().failures.insert("bob", 500);
+    fixture.insert("bob", block_of("bob"));
+    fixture.advance_clocks(5).await;
+    assert!(!fixture.has_status("bob"));
+
+    fixture.api_server.state().failures.clear();
+    fixture.api_server.set_incident(slow_etcd(6));
+    fixture.advance_clocks(30).await;
+
+    assert!(fixture.has_status("bob"));
 }
