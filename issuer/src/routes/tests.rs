@@ -57,7 +57,7 @@ static CSR: LazyLock<String> = LazyLock::new(|| fakes::csr(CsrKey::P256));
 /// An in-memory audit sink. Writes fail if `broken` is set.
 #[derive(Clone, Default)]
 pub(crate) struct MemorySink {
-    pub(super) lines: Arc<Mutex<Vec<u8>>>,
+    pub(crate) lines: Arc<Mutex<Vec<u8>>>,
     pub(super) broken: bool,
 }
 
