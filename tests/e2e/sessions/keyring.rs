@@ -304,12 +304,10 @@ fn login_works_if_keyring_refuses_writes() {
     let alice = machine_with_keyring(&world, "alice", Keyring::Denied);
     let phrase = "the Secret Service denied access";
     let first = whoami(&alice);
+    assert_once(&first.stderr, &format!("could not be read: {phrase}"));
     assert_once(
         &first.stderr,
-        &format!(
-            "could not be stored, so you will have to log in again when the credential expires: \
-             {phrase}"
-        ),
+        "could not be stored either, so you will have to log in again when the credential expires",
     );
     assert_once(&first.stderr, "set `store: file`");
     let second = whoami(&alice);
