@@ -309,7 +309,7 @@ fn keeps_credential_if_renewal_fails() {
 /// A client whose session needs a refresh, to which the identity provider gives this response. The
 /// cluster responds with `statuses`.
 fn client_with_provider(statuses: &[u16], response: Response) -> Client {
-    let client = Client::with_issuer(statuses, |_, discovery| vec![discovery]);
+    let client = Client::with_issuer(statuses, |_, discovery| vec![discovery; 2]);
     let provider = fake_server(vec![response]);
     let ctx = client.home.trusted(|trusted| {
         trusted.certificate_authority = Some(client.issuer.ca.clone());
