@@ -242,6 +242,23 @@ async fn records_a_logout_only_if_it_is_shortened_or_removed() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn records_a_block_that_has_the_name_of_a_logout() {
+    let api_server = FakeApiServer::default();
+    let replica = Replica::start(&api_server).await;
+    let name = format!("logout-{SESSION}");
+    let mut spec = logout_until(60);
+    spec["blockIssuance"] = true.into();
+
+    apply(&api_server, &name, spec);
+    settle().await;
+
+    assert_eq!(
+        replica.changes(),
+        [format!("revocation.applied {name} {SESSION}")]
+    );
+}
+
+#[tokio::test(start_paused = true)]
 async fn records_the_removal_of_an_own_write_that_no_watch_delivered() {
     let api_server = FakeApiServer::default();
     let replica = Replica::start(&api_server).await;
