@@ -11,8 +11,7 @@ use data_encoding::BASE64;
 use harness::client::machine::Machine;
 use harness::issuer::setup_command;
 use harness::net::addresses::node_address;
-use harness::system::markdown::code_blocks;
-use harness::system::paths::root;
+use harness::system::markdown::{code_blocks, steps};
 use harness::system::process::until;
 use harness::system::test_dirs::TestDirs;
 use installation::{Installation, in_terminal, upgrade_commands};
@@ -44,23 +43,6 @@ fn documented_procedures_keep_access_intact() {
 
     // This comes last, because `check` then warns for a day.
     install_unusable_keys(&installation);
-}
-
-/// The shell blocks from a heading to the next one of the same level.
-fn steps<const N: usize>(page: &str, heading: &str) -> [String; N] {
-    let text = fs::read_to_string(root().join(page)).expect("the page exists");
-    let (level, _) = heading.split_once(' ').expect("a heading");
-    let (_, rest) = text.split_once(&format!("\n{heading}\n")).expect(heading);
-    let section = rest
-        .split(&format!("\n{level} "))
-        .next()
-        .expect("a section");
-
-    let blocks = section
-        .split("```")
-        .filter_map(|block| block.strip_prefix("sh\n"));
-    let blocks: Vec<_> = blocks.map(str::to_owned).collect();
-    blocks.try_into().expect(heading)
 }
 
 fn decode(base64: &Value) -> String {

@@ -16,8 +16,8 @@ use harness::issuer::{Issuer, IssuerSetup};
 use harness::kubernetes::cluster::{Cluster, cluster_entry, write_kubeconfig};
 use harness::net::pki::{Identity, TestCa};
 use harness::system::clock::unix_time;
+use harness::system::markdown::code_blocks;
 use harness::system::panics::CheckedOutput as _;
-use harness::system::paths::root;
 use harness::system::process::until;
 use harness::system::test_dirs::TestDirs;
 use serde_json::{Value, json};
@@ -109,16 +109,11 @@ fn present(
 
 /// Runs the manual's query for the sessions that have no `break-glass.granted` record.
 fn sessions_without_evidence(issuer: &Issuer) -> String {
-    let page = fs::read_to_string(root().join("docs/break-glass.md")).expect("the page exists");
-    let query = page.split("```sh\n").find_map(|block| {
-        block
-            .split("```")
-            .next()
-            .filter(|block| block.starts_with("jq "))
-    });
+    let mut blocks = code_blocks("docs/break-glass.md", "sh").into_iter();
+    let query = blocks.find(|block| block.starts_with("jq "));
     let mut shell = Command::new("sh");
     let output = shell
-        .args(["-c", query.expect("a query")])
+        .args(["-c", &query.expect("a query")])
         .current_dir(issuer.dir())
         .checked_output();
     assert!(

@@ -43,8 +43,9 @@ const COMMANDS: [(&str, Check); 11] = [
 #[test]
 fn commands_read_a_context_as_kubectl_does() {
     let mut failures = Vec::new();
-    for contexts in CONTEXTS.as_chunks::<3>().0 {
-        let rows = contexts.map(|(name, kind)| thread::spawn(move || failed_commands(name, kind)));
+    for contexts in CONTEXTS.chunks(3) {
+        let start = |&(name, kind)| thread::spawn(move || failed_commands(name, kind));
+        let rows: Vec<_> = contexts.iter().map(start).collect();
         for row in rows {
             failures.extend(row.join().expect("the servers start"));
         }

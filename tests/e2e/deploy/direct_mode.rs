@@ -16,6 +16,7 @@ use harness::client::machine::Machine;
 use harness::idp::{Idp, Provider};
 use harness::net::addresses::{API_SERVER_HOST, IDP_HOST};
 use harness::net::lan::{Host, start_hosts};
+use harness::system::markdown::section_commands;
 use harness::system::paths::{binary, root};
 use harness::system::process::{ManagedProcess, StopSignal, install_script, until};
 use harness::system::terminal::{Terminal, TerminalOutput};
@@ -33,22 +34,6 @@ const SHARES: &str =
     "--as alice --share *.alice.share --identity alice --share *.bob.share --identity bob";
 
 static DIRS: TestDirs = TestDirs::new("direct_mode");
-
-/// The fenced code blocks in the section `heading` of a document. The first line of each is its
-/// language, such as `sh`.
-pub(super) fn section_blocks(document: &str, heading: &str) -> Vec<String> {
-    let text = fs::read_to_string(root().join(document)).expect("the path exists");
-    let (_, section) = text
-        .split_once(&format!("\n## {heading}\n"))
-        .expect(heading);
-    let section = section.split("\n## ").next().expect("a first section");
-    section
-        .split("\n```")
-        .skip(1)
-        .step_by(2)
-        .map(str::to_owned)
-        .collect()
-}
 
 /// A user's environment on a host.
 struct UserHost<'a> {
@@ -185,16 +170,14 @@ struct Walkthrough<'a> {
 }
 
 impl Walkthrough<'_> {
-    /// Runs each code block of a section on the host that its opening comment names. Returns their
+    /// Runs each shell block of a section on the host that its opening comment names. Returns their
     /// output.
     fn run_section(&mut self, document: &str, heading: &str) -> String {
-        let blocks = section_blocks(document, heading);
-        let commands = blocks.iter().filter(|block| !block.starts_with("yaml"));
-        commands.map(|block| self.run_step(block)).collect()
+        let commands = section_commands(document, &format!("## {heading}"));
+        commands.iter().map(|text| self.run_step(text)).collect()
     }
 
-    fn run_step(&mut self, block: &str) -> String {
-        let text = block.strip_prefix("sh\n").expect("a shell block");
+    fn run_step(&mut self, text: &str) -> String {
         let (user_host, kubeconfig) = match text.lines().next().expect("a line") {
             "# with Helm" => return String::new(),
             "# on the issuer's machine" | "# on the issuer's machine, as root" => {
@@ -355,7 +338,7 @@ fn documented_steps_work_from_install_to_removal() {
 
     // The page says to omit this flag in direct mode.
     let install_service = block_with(SERVICE_PAGE, "useradd").replace(" --gateway", "");
-    walkthrough.run_step(&format!("sh\n{install_service}"));
+    walkthrough.run_step(&install_service);
 
     // The installation works, and `kubeadm upgrade` would not undo it.
     let no_pods = "No resources found in default namespace.";
@@ -372,7 +355,7 @@ fn documented_steps_work_from_install_to_removal() {
     assert_eq!(output.matches("Gatepass: ").count(), 2, "{output}");
 
     // Copying the files again keeps the kit.
-    let mut repeat = |text| walkthrough.run_step(&format!("sh\n{}", block_with(PAGE, text)));
+    let mut repeat = |text| walkthrough.run_step(&block_with(PAGE, text));
     repeat("scp /etc/gatepass");
     repeat("client-ca.new");
     let output = repeat("check --online");
@@ -380,7 +363,7 @@ fn documented_steps_work_from_install_to_removal() {
     assert_contains(&unwrapped, "trusts these kits: prod-");
 
     let write_kubeconfig = block_with(SERVICE_PAGE, "prod.kubeconfig");
-    walkthrough.run_step(&format!("sh\n{write_kubeconfig}"));
+    walkthrough.run_step(&write_kubeconfig);
     let output = walkthrough.run_section("docs/quick-start.md", "Onboard users");
     assert_contains(&output, no_pods);
     let whoami = "kubectl auth whoami -o 'jsonpath={.status.userInfo.username} \

@@ -15,27 +15,17 @@ use harness::kubernetes::node::Node;
 use harness::net::addresses::{host_address, node_address};
 use harness::net::http::free_port;
 use harness::net::pki::TestCa;
+use harness::system::markdown::{code_blocks, steps};
 use harness::system::paths::{control_plane, root};
 use harness::system::process::{ManagedProcess, StopSignal, combined_output, until};
 use harness::system::test_dirs::TestDirs;
 use serde_json::{Value, json};
 
-use super::direct_mode::section_blocks;
 use super::manual::{VALUES_FILE, block_with, write_quick_start_values};
 use crate::assertions::assert_contains;
 use crate::revocation::store::fixture::Webhook;
 
 static DIRS: TestDirs = TestDirs::new("helm");
-
-/// The shell blocks in the section `heading` of a document, which must have exactly `N`.
-fn documented_commands<const N: usize>(document: &str, heading: &str) -> [String; N] {
-    let commands: Vec<_> = section_blocks(document, heading)
-        .iter()
-        .filter_map(|block| block.strip_prefix("sh\n"))
-        .map(str::to_owned)
-        .collect();
-    commands.try_into().expect(heading)
-}
 
 /// Prepares a release in its own namespace on the shared node.
 pub(crate) fn prepare(namespace: &'static str, port: u16) -> Release<'static> {
@@ -85,7 +75,7 @@ pub(crate) fn set_up_user(
 fn quick_start_gives_users_access() {
     let release = prepare("gatepass", 30_440);
     let [install_command, bind_command, check_command] =
-        &documented_commands("docs/quick-start.md", "Install with Helm");
+        &steps("docs/quick-start.md", "## Install with Helm");
     let values_file = write_quick_start_values(&DIRS.dir("quick-start"));
     let install_command = install_command.replace(VALUES_FILE, &values_file.display().to_string());
     let notes = release.shell(&format!("{install_command} {}", release.values()));
@@ -113,10 +103,9 @@ fn quick_start_gives_users_access() {
     assert_eq!(user["username"], "alice");
     assert_eq!(groups(&user), ["dev", "ops", "system:authenticated"]);
 
-    let [grant_access] = &documented_commands("docs/quick-start.md", "Grant access to a namespace");
-    let [create_admin_role, _] =
-        &documented_commands("docs/direct-mode.md", "Elevated access without sudo");
-    let [lend] = &documented_commands("docs/lend.md", "Run a program");
+    let [grant_access] = &steps("docs/quick-start.md", "## Grant access to a namespace");
+    let [create_admin_role, _] = &steps("docs/direct-mode.md", "## Elevated access without sudo");
+    let [lend] = &steps("docs/lend.md", "## Run a program");
     assert!(release.shell(grant_access).ends_with("yes\n"));
     release.shell(create_admin_role);
     let get_secrets = ["get", "secrets", "--namespace=kube-system"];
@@ -301,7 +290,7 @@ fn direct_mode_notes_configure_revocation_webhook() {
     let url = &Node::shared().url;
     let release = prepare("direct", 30_445);
     let values = DIRS.dir("direct-values").join("values.yaml");
-    let blocks = harness::system::markdown::code_blocks("docs/direct-mode.md", "yaml");
+    let blocks = code_blocks("docs/direct-mode.md", "yaml");
     fs::write(&values, &blocks[0]).expect("the test directory is writable");
     let command = block_with("docs/direct-mode.md", "helm install")
         .replace("--namespace gatepass", "--namespace direct")

@@ -401,9 +401,7 @@ fn break_glass_service_changes_nothing_else() {
     let example = code_blocks("docs/exposing-the-gateway.md", "yaml")
         .into_iter()
         .find(|block| block.contains("breakGlassService:"));
-    let example = example.expect("an example");
-    let example: Value =
-        serde_saphyr::from_str(example.split("```").next().expect("a block")).expect("YAML");
+    let example: Value = serde_saphyr::from_str(&example.expect("an example")).expect("YAML");
     let settings = &example["breakGlassService"];
     values["breakGlassService"] = settings.clone();
     let mut added = Rendered::new(&values).0;

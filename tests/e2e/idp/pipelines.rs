@@ -11,6 +11,7 @@ use harness::issuer::{Issuer, IssuerSetup};
 use harness::kubernetes::cluster::base64;
 use harness::net::load_balancer::LoadBalancer;
 use harness::system::clock::unix_time;
+use harness::system::markdown::code_blocks;
 use harness::system::paths::root;
 use harness::system::test_dirs::TestDirs;
 use serde_json::{Value, json};
@@ -24,13 +25,8 @@ const EXAMPLE_URL: &str = "https://gatepass.example.com";
 
 /// The first YAML block in `docs/ci.md` that contains `keyword`.
 pub(super) fn documented_yaml(keyword: &str) -> String {
-    let page = std::fs::read_to_string(root().join("docs/ci.md")).expect("docs/ci.md exists");
-    let blocks = page.split("```yaml\n").skip(1);
-    let mut blocks = blocks.filter_map(|rest| rest.split("```").next());
-    let block = blocks.find(|block| block.contains(keyword));
-    block
-        .unwrap_or_else(|| panic!("no block has {keyword}"))
-        .to_owned()
+    let mut blocks = code_blocks("docs/ci.md", "yaml").into_iter();
+    blocks.find(|block| block.contains(keyword)).expect(keyword)
 }
 
 pub(super) fn parse_yaml(text: &str) -> Value {

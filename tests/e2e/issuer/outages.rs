@@ -1,9 +1,9 @@
 //! Issuer outages, restarts and a blocked audit sink or log cause no incorrect responses and no
 //! lost sessions.
 
-use std::io::{PipeReader, Read as _, Write as _, pipe};
+use std::io::{BufRead as _, BufReader, PipeReader, Read as _, Write as _, pipe};
 use std::process::Command;
-use std::sync::{Arc, Mutex};
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use aws_lc_rs::digest::{SHA256, digest};
@@ -29,6 +29,8 @@ const HOUR: i64 = 3600;
 
 /// The default capacity of a pipe on Linux.
 const PIPE_CAPACITY: usize = 65_536;
+/// A line that a test writes to the audit pipe, behind all records so far.
+const END_OF_RECORDS: &str = "end of records";
 
 #[test]
 fn session_survives_issuer_outage() {
@@ -160,18 +162,12 @@ fn single_replica_restart_loses_no_requests() {
     );
 }
 
-/// Reads a pipe to its end in a thread, and returns the buffer that collects the bytes.
-fn drain(mut reader: std::io::PipeReader) -> Arc<Mutex<Vec<u8>>> {
-    let collected = Arc::new(Mutex::new(Vec::new()));
-    let sink = Arc::clone(&collected);
-    std::thread::spawn(move || {
-        let mut buffer = [0; 4096];
-        while let Ok(count @ 1..) = reader.read(&mut buffer) {
-            let mut sink = sink.lock().expect("the mutex is not poisoned");
-            sink.extend(&buffer[..count]);
-        }
-    });
-    collected
+/// Reads the lines of a pipe in a thread, up to [`END_OF_RECORDS`].
+fn drain(reader: PipeReader) -> JoinHandle<Vec<String>> {
+    std::thread::spawn(|| {
+        let lines = BufReader::new(reader).lines().map_while(Result::ok);
+        lines.take_while(|line| line != END_OF_RECORDS).collect()
+    })
 }
 
 #[test]
@@ -238,16 +234,15 @@ fn issues_nothing_while_audit_sink_is_blocked() {
         .expect("PEM");
     let der = CertificateDer::from_pem_slice(certificate.as_bytes()).expect("a certificate");
     let id = HEXLOWER.encode(digest(&SHA256, &der).as_ref());
-    let lines = audit_output
-        .lock()
-        .expect("the mutex is not poisoned")
-        .clone();
-    let lines = String::from_utf8(lines).expect("text");
+    let end = format!("{END_OF_RECORDS}\n");
+    writer.write_all(end.as_bytes()).expect("the pipe is open");
+    let lines = audit_output.join().expect("the reader ends");
     assert!(
         lines
-            .lines()
+            .iter()
             .any(|line| line.contains(&id) && line.contains("certificate.issued")),
-        "the audit record precedes the certificate: {lines}"
+        "the audit record precedes the certificate: {}",
+        lines.join("\n").trim()
     );
 }
 

@@ -1,5 +1,8 @@
 //! Fifty concurrent kubectl processes.
 
+use std::collections::BTreeSet;
+use std::fs;
+
 use harness::client::machine::{CommandOutput, Context, Machine};
 use harness::issuer::Issuer;
 use harness::issuer::exchange::refresh;
@@ -23,11 +26,29 @@ fn run_fifty_whoami(machine: &Machine) -> Vec<CommandOutput> {
 }
 
 fn assert_one_credential(runs: &[CommandOutput]) {
-    let extra = |run: &CommandOutput| run.json()["status"]["userInfo"]["extra"].clone();
-    assert!(
-        runs.iter().all(|run| extra(run) == extra(&runs[0])),
-        "all kubectl processes use the same credential"
-    );
+    let credential_id = |run: &CommandOutput| {
+        let extra = &run.json()["status"]["userInfo"]["extra"];
+        let id = extra["authentication.kubernetes.io/credential-id"][0].as_str();
+        id.expect("a credential ID").to_owned()
+    };
+    let ids: BTreeSet<_> = runs.iter().map(credential_id).collect();
+    assert_eq!(ids.len(), 1, "all processes use one credential: {ids:?}");
+}
+
+/// Counts the processes of `machine` that wait for a file lock.
+fn lock_waiters(machine: &Machine) -> usize {
+    let runs_on_machine = |pid: &&str| {
+        let environment = fs::read_to_string(format!("/proc/{pid}/environ"));
+        environment.is_ok_and(|text| text.contains(&*machine.dir.to_string_lossy()))
+    };
+
+    // A waiter's line is `1: -> FLOCK ADVISORY WRITE PID …`.
+    let locks = fs::read_to_string("/proc/locks").expect("this path exists on Linux");
+    let waiters = locks.lines().filter_map(|line| line.split_once("->"));
+    waiters
+        .filter_map(|(_, lock)| lock.split_whitespace().nth(3))
+        .filter(runs_on_machine)
+        .count()
 }
 
 #[test]
@@ -159,9 +180,7 @@ fn concurrent_renewals_share_one_card_prompt() {
         .map(|_| alice.start_kubectl(&["get", "--raw=/api"]))
         .collect();
     until("the other 49 processes wait for the lock", || {
-        let locks = std::fs::read_to_string("/proc/locks").expect("this path exists on Linux");
-        // `->` marks a process that is waiting for a lock.
-        locks.matches("->").count() >= 49
+        lock_waiters(&alice) >= 49
     });
     card.agent().signal("CONT");
     for kubectl in processes {

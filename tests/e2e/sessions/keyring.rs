@@ -809,9 +809,15 @@ fn login_and_logout_work_with_shared_session() {
         2,
         "both clusters share the first login, and `login` starts the second"
     );
-    for _ in 0..2 {
-        alice.kubectl(&["gatepass", "logout", "--all"]).expect_ok();
-    }
+
+    let log_out = || alice.kubectl(&["gatepass", "logout", "--all"]).expect_ok();
+    let (first, second) = (log_out().stderr, log_out().stderr);
+    assert!(first.contains("its refresh token was revoked"), "{first}");
+    assert!(!second.contains("was revoked"), "{second}");
+
+    // Neither the session nor the other cluster's credential remains.
+    alice.get_credential(&other_issuer).expect_ok();
+    assert_eq!(alice.opened_urls().len(), 3);
 }
 
 #[test]

@@ -112,7 +112,10 @@ fn webhooks_are_optional() {
 #[test]
 fn treats_empty_section_as_absent() {
     let fixture = Fixture::new();
-    let config = fixture.parse(&fixture.yaml.replace("  maxAge: 12h", "  # maxAge: 12h"));
+    let with_empty_section = fixture.yaml.replace("  maxAge: 12h", "  # maxAge: 12h");
+    assert_ne!(with_empty_section, fixture.yaml);
+
+    let config = fixture.parse(&with_empty_section);
     assert_eq!(
         config.unwrap().cluster.lifetimes.session,
         Duration::from_hours(12)
@@ -146,7 +149,9 @@ fn other_empty_keys_keep_their_defaults() {
     let text = include_str!("first.yaml");
     let with_empty_key = text.replace("maxAge: 12h", "maxAge:");
     assert_ne!(with_empty_key, text);
-    Configuration::parse_without_files(&with_empty_key).unwrap();
+
+    let config = Fixture::new().parse(&with_empty_key).unwrap();
+    assert_eq!(config.cluster.lifetimes.session, Duration::from_hours(12));
 }
 
 /// Helm's `toYaml` writes these strings without quotes.
