@@ -3,7 +3,7 @@
 
 MAKEFLAGS += --no-print-directory
 .DEFAULT_GOAL := help
-.PHONY: help prerequisites build-tests demo playground drill cluster check test test-remaining test-chart test-extended test-release static-packages e2e lint advisories bench storm fuzz release image clean
+.PHONY: help prerequisites build-tests demo playground drill cluster check generate test test-remaining test-chart test-extended test-release static-packages e2e lint advisories bench storm fuzz release image clean
 
 export CARGO_TARGET_DIR := $(CURDIR)/target
 # Debug builds take half the time.
@@ -33,6 +33,11 @@ demo playground drill cluster: prerequisites
 
 check: ## formatting, clippy and unit tests; needs only Rust
 	tests/scripts/check
+
+# The pages are generated from the schema, so it comes first.
+generate: ## rewrite the generated schemas and reference pages
+	REWRITE_GENERATED=1 cargo test --locked --quiet --lib shipped_schema_matches_types
+	REWRITE_GENERATED=1 cargo test --locked --quiet --test reference
 
 build-tests:
 	$(build) --test main

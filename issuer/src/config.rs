@@ -10,8 +10,7 @@
 //! 1. Add the field in `config/file.rs`, or in its module in `config/sections/`. Its doc comment
 //!    becomes the description in the schema.
 //! 2. Validate it in `config/build.rs`, and test that in `config/tests/`.
-//! 3. Run `cargo test -p gatepass-issuer`, which updates `config.schema.json`, and commit the
-//!    result.
+//! 3. Run `make generate`, which updates `config.schema.json`, and commit the result.
 
 pub mod active;
 pub(crate) mod authenticators;

@@ -266,6 +266,11 @@ class Runner(Checkout):
         self.environment["GATEPASS_NO_SKIP"] = "1"
         self.run_failing_test("a::b", panic, 1)
 
+    def test_fails_if_a_filter_selects_no_test(self) -> None:
+        write_program(self.bin / "cargo", "exit 0")
+
+        self.assertIn("no test matches", self.execute(1, sys.executable, "tests/run", "mistyped::"))
+
     def test_refuses_a_test_that_belongs_to_no_group(self) -> None:
         write_program(self.bin / "cargo", "cat events")
         for message in ("", "nodes: needs a node", "standard: is slow"):

@@ -17,6 +17,7 @@
 //! ```
 
 mod csr;
+pub mod generated;
 mod idp;
 mod jose;
 mod login;

@@ -268,20 +268,34 @@ fn require_installed(path: PathBuf) -> PathBuf {
     path
 }
 
-/// A Gatepass binary: from `GATEPASS_BIN` if set, otherwise from Cargo's debug build. `make bench`
-/// sets the variable to use the release binaries.
+/// A Gatepass binary: from the directory in `GATEPASS_BIN`, which `tests/run` and `make bench` set,
+/// or else from a debug build of the current source.
 pub fn binary(name: &str) -> PathBuf {
-    let target_dir = env_var("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into());
-    let dir = match env_var("GATEPASS_BIN") {
-        Some(dir) => std::path::absolute(dir).expect("a path"),
-        None => root().join(target_dir).join("debug"),
+    static BUILT: LazyLock<PathBuf> = LazyLock::new(build_programs);
+    let path = match env_var("GATEPASS_BIN") {
+        Some(dir) => std::path::absolute(dir).expect("a path").join(name),
+        None => BUILT.join(name),
     };
 
-    let path = dir.join(name);
     assert!(
         path.is_file(),
         "{} is missing: build it first, for example with `make e2e`",
         path.display()
     );
     path
+}
+
+/// Cargo builds only a test's own package, so the programs may be stale. Returns their directory.
+fn build_programs() -> PathBuf {
+    let target_dir = root().join(env_var("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into()));
+    let status = Command::new(env!("CARGO"))
+        .args(["build", "--locked", "--quiet", "--workspace"])
+        .args(["--bin=gatepass-issuer", "--bin=kubectl-gatepass"])
+        .env("CARGO_TARGET_DIR", &target_dir)
+        .current_dir(root())
+        .status()
+        .expect("Cargo runs");
+
+    assert!(status.success(), "the programs do not build");
+    target_dir.join("debug")
 }

@@ -8,7 +8,7 @@ use crate::schema::Schema;
 
 const FILE: &str = "deploy/chart/values.schema.json";
 /// The end of the last line that is not generated.
-const MARKER: &str = "cargo test -p reference\",\n";
+const MARKER: &str = "make generate\",\n";
 
 #[test]
 fn chart_schema_has_the_issuers_keys() {

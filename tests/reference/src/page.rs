@@ -17,22 +17,18 @@ pub(crate) fn read(relative: &str) -> String {
     fs::read_to_string(repo_path(relative)).unwrap_or_else(|error| panic!("{relative}: {error}"))
 }
 
-/// Asserts that a page in `docs/reference/` is up to date. If the page is stale, rewrites it before
-/// failing.
+/// Asserts that a page in `docs/reference/` is up to date. `make generate` rewrites it instead.
 pub(crate) fn assert_current(name: &str, source: &str, page: &str) {
     let file = format!("docs/reference/{name}.md");
     let page = format!(
-        "<!-- Generated from {source}. To update it, run: cargo test -p reference -->\n\n{page}"
+        "<!-- Generated from {source}. To update it, run: make generate -->\n\n{page}"
     );
     assert_file_current(&file, &page);
 }
 
 /// Like `assert_current`, for any file of the repository.
 pub(crate) fn assert_file_current(file: &str, contents: &str) {
-    if fs::read_to_string(repo_path(file)).unwrap_or_default() != contents {
-        fs::write(repo_path(file), contents).unwrap();
-        panic!("{file} was out of date and has been regenerated: review it and commit it");
-    }
+    fakes::generated::assert_current(&repo_path(file), contents);
 }
 
 /// Renders a table, with a blank line before it.

@@ -1,6 +1,5 @@
-//! Keeps the pages in `docs/reference/` in sync with the code. A test that finds its page stale
-//! rewrites it and fails, so that you can review the change. Run the tests with
-//! `cargo test -p reference`.
+//! Keeps the pages in `docs/reference/` in sync with the code. A test fails if its page is stale, and
+//! `make generate` rewrites the page.
 //!
 //! `layers`, `links` and `security` check the repository's imports, links and table of attacks.
 

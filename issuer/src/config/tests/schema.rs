@@ -77,13 +77,6 @@ fn shipped_schema_matches_types() {
         let value = serde_saphyr::from_str(&fixture.yaml.replacen(old, new, 1)).unwrap();
         assert_eq!(matches_schema(&schema, &schema, &value), is_valid, "{new}");
     }
-    let schema = format!("{schema:#}\n");
     let schema_path = concat!(env!("CARGO_MANIFEST_DIR"), "/config.schema.json");
-    if std::fs::read_to_string(schema_path).unwrap_or_default() != schema {
-        std::fs::write(schema_path, schema).unwrap();
-        panic!(
-            "issuer/config.schema.json was out of date and has been regenerated: review it and \
-             commit it"
-        );
-    }
+    fakes::generated::assert_current(schema_path.as_ref(), &format!("{schema:#}\n"));
 }
