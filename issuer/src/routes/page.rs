@@ -1,3 +1,10 @@
+//! The landing page, pages with a short message, and what all pages share. The templates are in
+//! `issuer/templates`.
+
+use std::fmt;
+
+use askama::Template;
+use askama::filters::Escaper;
 use aws_lc_rs::digest::{SHA256, digest};
 use axum::extract::State;
 use axum::response::{Html, IntoResponse as _, Response};
@@ -8,50 +15,34 @@ use gatepass_api::page::{STYLE, html, policy, text};
 use crate::app::App;
 use crate::config::kubeconfig::setup_line;
 
+#[derive(Template)]
+#[template(path = "landing.html")]
+struct LandingPage<'a> {
+    name: &'a str,
+    has_web_pages: bool,
+    has_dashboard: bool,
+    download_url: Option<&'a str>,
+    setup_command: Option<String>,
+    context: String,
+}
+
 /// `GET /`: the landing page, which explains how to connect to the cluster.
 pub(super) async fn landing_page(State(app): State<App>) -> Response {
     let active = app.config.load();
     let cluster = &active.cluster;
-    let dashboard_link = active.web.headlamp.as_ref().map_or(
-        "",
-        |_| r#"<a class="button" href="/ui/">Open the dashboard</a>"#,
-    );
-    let web_links = cluster.browser_auth.as_ref().map_or(String::new(), |_| {
-        format!(
-            r#"<p class="actions">{dashboard_link}<a class="button plain" href="/v1/people">Active users</a></p>"#
-        )
-    });
-
-    let name = text(&cluster.name);
-    let download_hint = match &cluster.download_url {
-        Some(url) => format!("<a href=\"{}\">Download it</a>", text(url)),
-        None => "Get it from your platform team".into(),
-    };
 
     // Never show a private CA's hash here. A user who bypasses the browser's certificate warning
     // may be reading an attacker's page, so users must not learn to copy the hash from this page.
-    let setup_instructions = match &cluster.issuer_ca {
-        Some(_) => "<p>Run the full command that your platform team sent you. It begins with \
-             <code>kubectl gatepass setup</code> and ends with <code>--ca-hash \
-             sha256:…</code></p><p class=\"soft\">The command is deliberately not shown here, \
-             because an attacker who intercepts your connection could replace it.</p>"
-            .into(),
-        None => format!(
-            "<pre>{}</pre><p class=\"soft\">Click the command to select it. The command asks for \
-             confirmation before it changes anything.</p>",
-            text(&setup_line(&cluster.url, None))
-        ),
+    let is_publicly_trusted = cluster.issuer_ca.is_none();
+    let page = LandingPage {
+        name: &cluster.name,
+        has_web_pages: cluster.browser_auth.is_some(),
+        has_dashboard: active.web.headlamp.is_some(),
+        download_url: cluster.download_url.as_deref(),
+        setup_command: is_publicly_trusted.then(|| setup_line(&cluster.url, None)),
+        context: context_name(&cluster.name),
     };
-
-    let body = format!(
-        include_str!("page.html"),
-        name = name,
-        web = web_links,
-        download = download_hint,
-        setup = setup_instructions,
-        context = text(&context_name(&cluster.name)),
-    );
-    html_page(&format!("Cluster {name}"), &body)
+    html_page(&format!("Cluster {}", cluster.name), &page)
 }
 
 /// Returns the default name that `kubectl gatepass setup` gives the cluster's context. `setup`
@@ -64,44 +55,47 @@ fn context_name(cluster_name: &str) -> String {
 /// [`super::problem::finish_response`] renders it.
 #[derive(Clone)]
 pub(super) struct Notice {
-    /// The heading, as HTML.
-    pub(super) title: String,
-    /// The message, as plain text.
+    pub(super) title: &'static str,
     pub(super) message: String,
-    /// Links to the next steps, as HTML.
-    pub(super) links: String,
+    /// The next steps. The first is highlighted.
+    pub(super) links: Vec<Link>,
+}
+
+#[derive(Clone)]
+pub(super) struct Link {
+    pub(super) label: &'static str,
+    pub(super) url: String,
+}
+
+#[derive(Template)]
+#[template(path = "notice.html")]
+struct NoticePage<'a> {
+    notice: &'a Notice,
+    request_id: Option<&'a str>,
 }
 
 impl Notice {
     /// Renders the page. Error pages include the `request_id`.
     pub(super) fn page(&self, request_id: Option<&str>) -> Response {
-        let Self {
-            title,
-            message,
-            links,
-        } = self;
+        let page = NoticePage {
+            notice: self,
+            request_id,
+        };
+        html_page(self.title, &page)
+    }
 
-        let mut message = text(
-            message
-                .trim_start_matches(MESSAGE_PREFIX)
-                .trim_end_matches('.'),
-        );
-        if let Some(first) = message.get_mut(..1) {
+    fn sentence(&self) -> String {
+        let message = self.message.trim_start_matches(MESSAGE_PREFIX);
+        let mut sentence = format!("{}.", message.trim_end_matches('.'));
+        if let Some(first) = sentence.get_mut(..1) {
             first.make_ascii_uppercase();
         }
-
-        let help = request_id.map_or(String::new(), |id| {
-            format!(r#"<p class="soft">If you need help, send this request ID to your platform team: <code>{id}</code></p>"#)
-        });
-        let body = format!(
-            r#"<h1>{title}</h1><p>{message}.</p><p class="actions">{links}<a class="button plain" href="/">Start page</a></p>{help}"#
-        );
-        html_page(title, &body)
+        sentence
     }
 }
 
-/// Renders a page with the common layout and security headers. `title` and `body` are HTML.
-pub(super) fn html_page(title: &str, body: &str) -> Response {
+/// Renders a page with the common layout and security headers.
+pub(super) fn html_page(title: &str, body: &impl Template) -> Response {
     let style_hash = BASE64.encode(digest(&SHA256, STYLE.as_bytes()).as_ref());
     let headers = [
         // Allow forms to target any HTTPS URL, because browsers also apply `form-action` to the
@@ -112,5 +106,15 @@ pub(super) fn html_page(title: &str, body: &str) -> Response {
         // this page in a window and reading it.
         ("cross-origin-opener-policy", "same-origin".into()),
     ];
-    (headers, Html(html(title, body))).into_response()
+    (headers, Html(html(&text(title), &body.to_string()))).into_response()
+}
+
+/// Escapes every value in the templates. `askama.toml` names it.
+#[derive(Clone, Copy)]
+pub(super) struct HtmlEscaper;
+
+impl Escaper for HtmlEscaper {
+    fn write_escaped_str<W: fmt::Write>(&self, mut output: W, raw: &str) -> fmt::Result {
+        output.write_str(&text(raw))
+    }
 }

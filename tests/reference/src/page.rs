@@ -20,9 +20,8 @@ pub(crate) fn read(relative: &str) -> String {
 /// Asserts that a page in `docs/reference/` is up to date. `make generate` rewrites it instead.
 pub(crate) fn assert_current(name: &str, source: &str, page: &str) {
     let file = format!("docs/reference/{name}.md");
-    let page = format!(
-        "<!-- Generated from {source}. To update it, run: make generate -->\n\n{page}"
-    );
+    let page =
+        format!("<!-- Generated from {source}. To update it, run: make generate -->\n\n{page}");
     assert_file_current(&file, &page);
 }
 

@@ -126,8 +126,12 @@ impl TestUser<'_> {
 
     /// Requests a role and returns the request's ID.
     pub(super) async fn request_role(&mut self, role: &str) -> String {
+        self.request_role_because(role, "INC-42").await
+    }
+
+    pub(super) async fn request_role_because(&mut self, role: &str, reason: &str) -> String {
         let body = self
-            .send_and_confirm(&role_request(json!({"role": role})))
+            .send_and_confirm(&role_request(json!({"role": role, "reason": reason})))
             .await
             .body;
         body["id"]

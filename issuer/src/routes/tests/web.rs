@@ -1,6 +1,7 @@
 //! The web pages and logout, tested with a simulated browser that stores cookies.
 
 mod active_users;
+mod markup;
 
 use axum::http::request::Builder;
 use axum::http::{HeaderMap, Method};

@@ -2,8 +2,9 @@
 //! *Revoke* button creates a revocation by impersonating the logged-in user, so the API server's
 //! RBAC decides whether it is allowed.
 
-mod tables;
+mod page;
 
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,23 +14,22 @@ use axum::extract::Request;
 use axum::http::header::{ACCEPT, ACCEPT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, UPGRADE};
 use axum::http::{HeaderValue, Method, StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
-use gatepass_api::page::text;
+use gatepass_api::path;
 use gatepass_api::revocation::verdict::{AccountReport, Verdict};
 use gatepass_api::revocation::{API_VERSION, KIND, RevocationSpec, Target};
 use gatepass_escape::{argument, check_typed_name};
+use page::{ActiveUsersPage, Banner};
 use serde_json::{Value, json};
-pub(super) use tables::format_minute;
 
 use super::browser_request::{BrowserRequest, EarlyResponse};
 use crate::gateway::{CredentialSource, Rejection};
-use crate::routes::page::html_page;
+use crate::routes::page::{Link, html_page};
 use crate::routes::replicas;
 
 const REVOCATIONS_URI: &str = "/apis/gatepass.dev/v1alpha1/revocations?limit=1";
 /// Lifetime of a revocation, the same as with `kubectl gatepass revoke`.
 const REVOCATION_TTL: Duration = Duration::from_hours(30 * 24);
 const NOT_REVOKED_TITLE: &str = "Access was not revoked";
-const LINK_TO_LIST: &str = r#"<a class="button" href="/v1/people">Open the list again</a>"#;
 
 /// Returns HTML to browsers and JSON to kubectl.
 pub(super) async fn show(browser: BrowserRequest) -> Result<Response, EarlyResponse> {
@@ -37,7 +37,7 @@ pub(super) async fn show(browser: BrowserRequest) -> Result<Response, EarlyRespo
         &browser.context.head.headers,
         &browser.context.head.extensions,
     ) {
-        return render_page(&browser, String::new()).await;
+        return render_page(&browser, Vec::new()).await;
     }
 
     let response = match browser.authenticate(CredentialSource::TokenOrCertificate) {
@@ -72,14 +72,7 @@ pub(super) async fn revoke(
     browser.read_form(body).await?;
     let operator = browser
         .authenticate(CredentialSource::Cookie)
-        .map_err(|refusal| {
-            EarlyResponse::with_links(
-                refusal.status,
-                NOT_REVOKED_TITLE,
-                refusal.message,
-                LINK_TO_LIST,
-            )
-        })?;
+        .map_err(|refusal| not_revoked(refusal.status, refusal.message))?;
 
     let user = browser.field("user");
     let is_typed = !browser.field("typed").is_empty();
@@ -92,14 +85,7 @@ pub(super) async fn revoke(
         expires_at: Some((browser.now() + REVOCATION_TTL).to_rfc3339()),
     };
 
-    let refuse = |why| {
-        EarlyResponse::with_links(
-            StatusCode::BAD_REQUEST,
-            NOT_REVOKED_TITLE,
-            why,
-            LINK_TO_LIST,
-        )
-    };
+    let refuse = |why| not_revoked(StatusCode::BAD_REQUEST, why);
     if user == operator.identity.username {
         let why = "you cannot revoke your own access on this page. To do so, run `kubectl gatepass \
                    revoke`";
@@ -119,15 +105,23 @@ pub(super) async fn revoke(
     let created = require_success(response, NOT_REVOKED_TITLE).await?;
     let name = created["metadata"]["name"].as_str().unwrap_or_default();
 
-    let notices = match browser.app.store.settled_status(name).await {
-        Ok(status) => verdict_notices(
+    let banners = match browser.app.store.settled_status(name).await {
+        Ok(status) => verdict_banners(
             &spec,
             Verdict::new(&spec.target, &status, false),
             AccountReport::new(&spec, &status),
         ),
-        Err(error) => unconfirmed_html(user, &error),
+        Err(error) => vec![unconfirmed(user, &error)],
     };
-    render_page(&browser, notices).await
+    render_page(&browser, banners).await
+}
+
+fn not_revoked(status: StatusCode, why: impl Display) -> EarlyResponse {
+    let link = Link {
+        label: "Open the list again",
+        url: path::PEOPLE.into(),
+    };
+    EarlyResponse::with_links(status, NOT_REVOKED_TITLE, why, [link])
 }
 
 /// Sends a request through the gateway as the requesting user. It creates `new_revocation`. If that
@@ -161,7 +155,10 @@ async fn call_revocations_api(
 }
 
 /// Returns the object in a successful response. It is null if the object is large.
-async fn require_success(response: Response, error_title: &str) -> Result<Value, EarlyResponse> {
+async fn require_success(
+    response: Response,
+    error_title: &'static str,
+) -> Result<Value, EarlyResponse> {
     let status = response.status();
     let body = to_bytes(response.into_body(), 64 * 1024).await;
     let object: Value = serde_json::from_slice(&body.unwrap_or_default()).unwrap_or_default();
@@ -186,7 +183,7 @@ async fn require_success(response: Response, error_title: &str) -> Result<Value,
 
 async fn render_page(
     browser: &BrowserRequest,
-    mut notices: String,
+    mut banners: Vec<Banner>,
 ) -> Result<Response, EarlyResponse> {
     let viewer = browser.require_login()?;
     require_success(
@@ -198,68 +195,60 @@ async fn render_page(
     let activity =
         replicas::cluster_activity(&browser.gateway, browser.cluster(), browser.now()).await;
     for cause in &activity.missing {
-        notices += &warning_html(&format!(
+        banners.push(Banner::Warning(format!(
             "An issuer replica did not respond, so its users are not listed: {cause}"
-        ));
+        )));
     }
 
     let filter = browser.field("filter");
-    let filter = filter.trim();
-    let body = format!(
-        include_str!("active_users.html"),
-        cluster = text(&browser.cluster().name),
-        viewer = text(&viewer.identity.username),
-        notices = notices,
-        filter = text(filter),
-        sessions = tables::sessions(&activity.sessions, &viewer.identity.username, filter),
-        refusals = tables::refusals(&activity.refused, filter),
-    );
-    Ok(html_page("Active users", &body))
+    let page = ActiveUsersPage {
+        cluster: &browser.cluster().name,
+        viewer: &viewer.identity.username,
+        banners,
+        filter: filter.trim(),
+        activity,
+    };
+    Ok(html_page("Active users", &page))
 }
 
-/// Returns the HTML that tells the operator whether the user is out.
-fn verdict_notices(spec: &RevocationSpec, verdict: Verdict, accounts: AccountReport) -> String {
+/// Tells the operator whether the user is out.
+fn verdict_banners(
+    spec: &RevocationSpec,
+    verdict: Verdict,
+    accounts: AccountReport,
+) -> Vec<Banner> {
     let user = spec.target.value();
     let undo = format!(
         "To undo this, run: kubectl gatepass unrevoke --user {}",
         argument(user, "NAME")
     );
-    let revoked = notice_html(&format!("Revoked access for {user}. {undo}"));
+    let revoked = Banner::Notice(format!("Revoked access for {user}. {undo}"));
 
-    let notices = match verdict {
-        Verdict::Revoked => revoked,
+    let mut banners = match verdict {
+        Verdict::Revoked => vec![revoked],
         Verdict::NotSeen(note) => {
-            revoked + &warning_html(&format!("Check the username's spelling. {note}"))
+            let hint = format!("Check the username's spelling. {note}");
+            vec![revoked, Banner::Warning(hint)]
         }
         Verdict::ProbablyMissed(others) => {
             let names: Vec<_> = others.iter().map(Target::value).collect();
-            warning_html(&format!(
+            vec![Banner::Warning(format!(
                 "The user may still have access as {}. Only {user} was revoked. Unless those names \
                  belong to other users, revoke them too.",
                 names.join(", ")
-            ))
+            ))]
         }
-        Verdict::Unconfirmed(why) | Verdict::Refused(why) => return unconfirmed_html(user, &why),
+        Verdict::Unconfirmed(why) | Verdict::Refused(why) => return vec![unconfirmed(user, &why)],
     };
 
-    match accounts {
-        AccountReport::Notes(notes) if notes.is_empty() => notices,
-        AccountReport::Notes(notes) => notices + &notice_html(&notes.join(" ")),
-        AccountReport::Warning(warning) => notices + &warning_html(&format!("Warning: {warning}.")),
-    }
+    banners.extend(match accounts {
+        AccountReport::Notes(notes) if notes.is_empty() => None,
+        AccountReport::Notes(notes) => Some(Banner::Notice(notes.join(" "))),
+        AccountReport::Warning(warning) => Some(Banner::Warning(format!("Warning: {warning}."))),
+    });
+    banners
 }
 
-fn unconfirmed_html(user: &str, why: &str) -> String {
-    warning_html(&format!("{user} may still have access: {why}"))
-}
-
-fn notice_html(message: &str) -> String {
-    format!(r#"<p class="notice" role="status">{}</p>"#, text(message))
-}
-
-fn warning_html(message: &str) -> String {
-    format!(
-        r#"<p class="notice warning" role="status">{}</p>"#,
-        text(message)
-    )
+fn unconfirmed(user: &str, why: &str) -> Banner {
+    Banner::Warning(format!("{user} may still have access: {why}"))
 }

@@ -1,13 +1,13 @@
 //! `/v1/approve/ID`: approves or denies a sudo request in the browser, under the same rules as the
 //! CLI.
 
+use askama::Template;
 use axum::body::Body;
 use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Redirect, Response};
-use gatepass_api::page::text;
 use gatepass_api::path;
-use gatepass_api::sudo::State;
+use gatepass_api::sudo::{State, SudoRequest};
 use gatepass_core::audit_context::AuditContext;
 use gatepass_core::flows::credential::GatewayCredential;
 use gatepass_core::policy::sudo::Error;
@@ -16,7 +16,6 @@ use gatepass_core::token::id_token::Claims;
 use gatepass_core::token::marker::MacDomain;
 use serde::{Deserialize, Serialize};
 
-use super::active_users::format_minute;
 use super::browser_request::{BrowserRequest, EarlyResponse};
 use super::login::LoginGoal;
 use crate::gateway::CredentialSource;
@@ -32,6 +31,30 @@ struct ApprovalForm {
     session: String,
     id: String,
     nonce: String,
+}
+
+#[derive(Template)]
+#[template(path = "approval.html")]
+struct ApprovalPage<'a> {
+    cluster: &'a str,
+    viewer: &'a str,
+    request: &'a SudoRequest,
+    next_step: NextStep,
+}
+
+/// What the viewer can do about a request.
+enum NextStep {
+    SendLink,
+    WaitForOthers,
+    Decide {
+        /// An [`ApprovalForm`] with its MAC.
+        signed_form: String,
+        has_invalid_approval: bool,
+    },
+    Granted {
+        until: String,
+    },
+    Closed,
 }
 
 pub(super) async fn show(
@@ -64,63 +87,40 @@ async fn render_page(
     }
 
     let request = sudo.to_api(&stored_request)?;
-    let notice = |message: &str| format!(r#"<p class="notice" role="status">{message}</p>"#);
-    let has_valid_approval = request.approved_by.contains(&credential.identity.username);
-    let invalidated_notice = (stored_request.was_approved_by(&credential.identity.username)
-        && !has_valid_approval)
-        .then(|| {
-            notice(
-                "Your earlier approval is no longer valid because you logged out, your access was \
-             revoked, or the role's rules changed.",
-            )
-        });
-
+    let viewer = &credential.identity.username;
+    let has_valid_approval = request.approved_by.contains(viewer);
     let next_step = match request.state {
-        State::Waiting if request.terms.user == credential.identity.username => {
-            notice("This is your own request. Send the link to this page to an approver.")
-        }
+        State::Waiting if request.terms.user == *viewer => NextStep::SendLink,
         // A waiting request can already have enough approvals, if a configuration change lowered
         // the required number. In that case, fall through to the form, because the request is
         // granted only when someone approves it again.
         State::Waiting if has_valid_approval && request.approved_by.len() < request.needed => {
-            notice("You have approved this request. It still needs more approvals.")
+            NextStep::WaitForOthers
         }
-        State::Waiting => format!(
-            r#"{}<form class="actions" method="post"><input type="hidden" name="shown" value="{}">
-            <button name="agree" value="yes">Approve</button><button class="danger plain">Deny</button></form>
-            <p class="soft">Approving requires you to log in again, to confirm your identity.</p>"#,
-            invalidated_notice.unwrap_or_default(),
-            cluster.encode_with_mac(
-                MacDomain::ApprovalForm,
-                &ApprovalForm {
-                    session: credential.session_id().to_owned(),
-                    id,
-                    nonce: stored_request.nonce()
-                }
-            )
-        ),
-        State::Granted => notice(&format!(
-            "Granted until {} UTC.",
-            format_minute(&request.until.unwrap_or_default())
-        )),
-        state => notice(&format!("This request is closed: {}.", state.as_str())),
+        State::Waiting => {
+            let form = ApprovalForm {
+                session: credential.session_id().to_owned(),
+                id,
+                nonce: stored_request.nonce(),
+            };
+            NextStep::Decide {
+                signed_form: cluster.encode_with_mac(MacDomain::ApprovalForm, &form),
+                has_invalid_approval: stored_request.was_approved_by(viewer) && !has_valid_approval,
+            }
+        }
+        State::Granted => NextStep::Granted {
+            until: request.until.clone().unwrap_or_default(),
+        },
+        _ => NextStep::Closed,
     };
 
-    let approvers = Some(request.approved_by.join(", ")).filter(|names| !names.is_empty());
-    let body = format!(
-        include_str!("approval.html"),
-        cluster = text(&cluster.name),
-        viewer = text(&credential.identity.username),
-        user = text(&request.terms.user),
-        role = text(&request.terms.role),
-        time = request.terms.duration().replace('m', "&nbsp;min"),
-        reason = text(&request.terms.reason),
-        requested = format_minute(&request.asked),
-        approvers = text(approvers.as_deref().unwrap_or("no one yet")),
-        needed = request.needed,
-        next = next_step,
-    );
-    Ok(html_page("Role request", &body))
+    let page = ApprovalPage {
+        cluster: &cluster.name,
+        viewer,
+        request: &request,
+        next_step,
+    };
+    Ok(html_page("Role request", &page))
 }
 
 /// Handles the approval form. *Deny* takes effect immediately. *Approve* starts a new login, whose

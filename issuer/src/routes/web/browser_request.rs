@@ -16,7 +16,7 @@ use url::form_urlencoded;
 
 use crate::app::App;
 use crate::gateway::{CredentialSource, Gateway, Rejection};
-use crate::routes::page::Notice;
+use crate::routes::page::{Link, Notice};
 use crate::routes::problem::Problem;
 use crate::routes::request_context::RequestContext;
 
@@ -126,21 +126,21 @@ impl BrowserRequest {
 
 impl EarlyResponse {
     /// Creates a page that shows a short message.
-    pub(super) fn new(status: StatusCode, title: &str, message: impl Display) -> Self {
-        Self::with_links(status, title, message, "")
+    pub(super) fn new(status: StatusCode, title: &'static str, message: impl Display) -> Self {
+        Self::with_links(status, title, message, [])
     }
 
-    /// Like `new`, with HTML links to the next steps.
+    /// Like `new`, with links to the next steps.
     pub(super) fn with_links(
         status: StatusCode,
-        title: &str,
+        title: &'static str,
         message: impl Display,
-        links: &str,
+        links: impl IntoIterator<Item = Link>,
     ) -> Self {
         let notice = Notice {
-            title: title.to_owned(),
+            title,
             message: message.to_string(),
-            links: links.to_owned(),
+            links: links.into_iter().collect(),
         };
         Self(Box::new((status, Extension(notice)).into_response()))
     }

@@ -3,12 +3,12 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
+use std::iter;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Redirect, Response};
-use gatepass_api::page::text;
 use gatepass_api::{Token, path};
 use gatepass_core::flows::credential::GatewayCredential;
 use gatepass_core::token::marker::MacDomain;
@@ -20,6 +20,7 @@ use super::browser_request::{BrowserRequest, EarlyResponse};
 use crate::gateway::{CredentialSource, cookie};
 use crate::oidc::code_flow::{CodeFlow, FlowState};
 use crate::oidc::jwks::supported_scopes;
+use crate::routes::page::Link;
 
 /// Time allowed to complete a login.
 const LOGIN_TIMEOUT: Duration = Duration::from_mins(15);
@@ -78,7 +79,7 @@ impl BrowserRequest {
                 refusal.status,
                 "Access denied",
                 refusal.message,
-                &link_to_login(current_path),
+                [link_to_login(current_path)],
             )),
         }
     }
@@ -150,12 +151,12 @@ impl BrowserRequest {
             let mut url = url.filter(|url| !requires_id_token(url))?;
             url.query_pairs_mut()
                 .append_pair("client_id", flow.client_id);
-            Some(format!(
-                r#"<a class="button plain" href="{}">Log out of the identity provider</a>"#,
-                text(url.as_str())
-            ))
+            Some(Link {
+                label: "Log out of the identity provider",
+                url: url.into(),
+            })
         });
-        let links = link_to_login(current_path) + &provider_logout_link.unwrap_or_default();
+        let links = iter::once(link_to_login(current_path)).chain(provider_logout_link);
 
         let message = match cookie::get(&self.context.head.headers, cookie::NOT_REVOKED) {
             None => {
@@ -169,7 +170,7 @@ impl BrowserRequest {
                  also still be logged in at your identity provider"
             }
         };
-        EarlyResponse::with_links(StatusCode::OK, "Logged out", message, &links)
+        EarlyResponse::with_links(StatusCode::OK, "Logged out", message, links)
     }
 }
 
@@ -211,11 +212,11 @@ pub(super) fn with_next(path: &str, next: &str) -> String {
     )
 }
 
-fn link_to_login(next: &str) -> String {
-    format!(
-        r#"<a class="button" href="{}">Log in again</a>"#,
-        with_next("/v1/login", next)
-    )
+fn link_to_login(next: &str) -> Link {
+    Link {
+        label: "Log in again",
+        url: with_next("/v1/login", next),
+    }
 }
 
 pub(super) fn login_failed(message: impl Display, next: &str) -> EarlyResponse {
@@ -223,7 +224,7 @@ pub(super) fn login_failed(message: impl Display, next: &str) -> EarlyResponse {
         StatusCode::FORBIDDEN,
         "Login failed",
         message,
-        &link_to_login(next),
+        [link_to_login(next)],
     )
 }
 
