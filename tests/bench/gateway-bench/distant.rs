@@ -10,7 +10,7 @@ use serde_json::json;
 
 use crate::comparison::{print_heading, print_row};
 use crate::endpoint::Endpoint;
-use crate::{PODS, elapsed_seconds};
+use crate::{PODS, elapsed_seconds, start_replicas};
 
 const SPEED: Speed = Speed::with_round_trip(Duration::from_millis(100));
 /// A dry run sends the same bytes as a write, and leaves etcd the same for every round.
@@ -26,8 +26,19 @@ pub(crate) fn requests(world: &World) -> io::Result<()> {
 
     let gateway = Endpoint::through_gateway(world, &world.machine_via_gateway("alice"));
     let direct = connect(&Endpoint::direct(world, &gateway));
-    let gateway = connect(&gateway);
 
+    for (name, replica) in start_replicas(world) {
+        let endpoint = Endpoint {
+            port: replica.port,
+            ..gateway.clone()
+        };
+        print_heading(&format!("100 ms round trips on an open connection: {name}"))?;
+        print_rows(&connect(&endpoint), &direct)?;
+    }
+    Ok(())
+}
+
+fn print_rows(gateway: &Http2Client, direct: &Http2Client) -> io::Result<()> {
     let read = |client: &Http2Client, path: &str| {
         assert_eq!(client.get(&format!("{PODS}{path}")).finish(), 200);
     };
@@ -41,10 +52,9 @@ pub(crate) fn requests(world: &World) -> io::Result<()> {
     };
     let row = |label, request: &dyn Fn(&Http2Client)| {
         let seconds = |client: &Http2Client| elapsed_seconds(|| request(client));
-        print_row(label, &gateway, ("direct", &direct), "≤ 1.1", &seconds)
+        print_row(label, gateway, ("direct", direct), "≤ 1.1", &seconds)
     };
 
-    print_heading("An open HTTP/2 connection with 100 ms round trips")?;
     row("GET, s", &|client| read(client, "/small"))?;
     row("list of 1,000 pods, s", &|client| read(client, ""))?;
     row("write of 800 KB, s", &|client| write(client, 1))?;
