@@ -1,7 +1,7 @@
 //! Records what this replica sees, and writes it to the status of revocations. The watch never
 //! waits for these writes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
@@ -49,6 +49,9 @@ pub(super) struct Observations {
     /// The names of unchanged revocations about which this replica has learned something.
     outdated: Mutex<BTreeSet<String>>,
     has_outdated: Notify,
+    /// The names and versions of objects that are known to have changed since, oldest first. Each
+    /// slow list queues an unconfirmed revocation again, and its copies would all end in conflicts.
+    superseded: Mutex<VecDeque<(String, String)>>,
     is_error_logged: AtomicBool,
 }
 
@@ -62,6 +65,21 @@ impl Observations {
 
     pub(super) fn seen(&self) -> MutexGuard<'_, Seen> {
         lock(&self.seen)
+    }
+
+    fn is_superseded(&self, object: &RevocationObject) -> bool {
+        let superseded = lock(&self.superseded);
+        superseded
+            .iter()
+            .any(|(name, version)| *name == object.name && *version == object.version)
+    }
+
+    fn mark_superseded(&self, object: &RevocationObject) {
+        let mut superseded = lock(&self.superseded);
+        if superseded.len() == STATUS_QUEUE_SIZE {
+            superseded.pop_front();
+        }
+        superseded.push_back((object.name.clone(), object.version.clone()));
     }
 }
 
@@ -287,6 +305,10 @@ impl Store {
     }
 
     async fn patch_status(&self, object: &RevocationObject, patch: Value) {
+        if self.observations.is_superseded(object) {
+            return;
+        }
+
         let name = &object.name;
         if let Err(problem) = object.validate() {
             tracing::error!(name, %problem, "ignoring an invalid revocation");
@@ -309,7 +331,12 @@ impl Store {
                 self.observations
                     .is_error_logged
                     .store(false, Ordering::Relaxed);
-                if RevocationObject::new(stored).status.are_accounts_pruned() {
+
+                let stored = RevocationObject::new(stored);
+                if stored.version != object.version {
+                    self.observations.mark_superseded(object);
+                }
+                if stored.status.are_accounts_pruned() {
                     tracing::warn!(
                         name,
                         next = "apply the chart's CRDs, then repeat the revocation",
@@ -319,7 +346,9 @@ impl Store {
                 }
             }
             // Another replica wrote the status first, or the object was changed or deleted.
-            Err(kube::Error::Api(status)) if matches!(&*status.reason, CONFLICT | NOT_FOUND) => {}
+            Err(kube::Error::Api(status)) if matches!(&*status.reason, CONFLICT | NOT_FOUND) => {
+                self.observations.mark_superseded(object);
+            }
             Err(error) => self.log_status_error(&error),
         }
     }

@@ -299,3 +299,20 @@ async fn slow_list_repeats_a_status_that_could_not_be_written() {
 
     assert!(fixture.has_status("bob"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn slow_lists_do_not_delay_the_next_status() {
+    let fixture = Fixture::running_with(0).await;
+    fixture.api_server.set_incident(slow_etcd(4));
+    let names: Vec<_> = (0..8).map(|number| format!("left-{number}")).collect();
+    for name in &names {
+        fixture.insert(name, block_of(name));
+    }
+    fixture.advance_clocks(50).await;
+    assert!(names.iter().all(|name| fixture.has_status(name)));
+
+    fixture.insert("bob", block_of("bob"));
+    fixture.advance_clocks(15).await;
+
+    assert!(fixture.has_status("bob"));
+}
