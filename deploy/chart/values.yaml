@@ -126,9 +126,8 @@ breakGlassService:
 
 # The number of issuer pods.
 replicas: 2
-# The issuer container's resources. There is no CPU limit, because it would throttle the issuer even on an idle node. The memory limit
-# is enough for 10000 watches plus 1024 connections that each send one request of the maximum size. It does not cover
-# a flood with many requests on each connection.
+# The issuer container's resources. There is no CPU limit, because it would throttle the issuer even on an idle node. With this memory
+# limit, a replica just survives 4000 busy watches whose clients stop reading at once: see docs/performance.md#a-vpn-drop.
 resources:
   requests: {cpu: 50m, memory: 64Mi}
   limits: {memory: 1Gi}
