@@ -10,7 +10,7 @@ use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
 use harness::client::machine::Machine;
-use harness::system::paths::{asset, env_var, root};
+use harness::system::paths::{asset, binary, env_var, root};
 use harness::system::process::{install_script, until};
 use harness::system::terminal::{Input, Terminal};
 use harness::system::test_dirs::TestDirs;
@@ -36,7 +36,12 @@ impl Playground {
         let line = format!("exec {}", env!("CARGO_BIN_EXE_playground"));
         command
             .args(["--quiet", "--return", "--command", &line, "/dev/null"])
-            .env("PATH", env_var("PATH").expect("a PATH"));
+            .env("PATH", env_var("PATH").expect("a PATH"))
+            // Cargo cannot build the programs from this machine's home directory.
+            .env(
+                "GATEPASS_BIN",
+                binary("kubectl-gatepass").with_file_name(""),
+            );
         if let Some(assets) = env_var("KUBEBUILDER_ASSETS") {
             command.env("KUBEBUILDER_ASSETS", assets);
         }
