@@ -23,6 +23,7 @@ mod slow_checks;
 mod spelling;
 mod status;
 mod sudo_requests;
+mod superseded;
 mod sweep;
 mod watch;
 mod write;

@@ -1,7 +1,7 @@
 //! Records what this replica sees, and writes it to the status of revocations. The watch never
 //! waits for these writes.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
@@ -23,6 +23,7 @@ use super::lookalikes::Candidates;
 use super::revocation_object::RevocationObject;
 use super::seen::{Seen, Sighting};
 use super::status::{ReplicaView, StatusUpdate};
+use super::superseded::SupersededVersions;
 use super::{Store, error_message};
 use crate::kubernetes::lookup::get_if_exists;
 use crate::sync::lock;
@@ -49,9 +50,7 @@ pub(super) struct Observations {
     /// The names of unchanged revocations about which this replica has learned something.
     outdated: Mutex<BTreeSet<String>>,
     has_outdated: Notify,
-    /// The names and versions of objects that are known to have changed since, oldest first. Each
-    /// slow list queues an unconfirmed revocation again, and its copies would all end in conflicts.
-    superseded: Mutex<VecDeque<(String, String)>>,
+    superseded: SupersededVersions,
     is_error_logged: AtomicBool,
 }
 
@@ -65,21 +64,6 @@ impl Observations {
 
     pub(super) fn seen(&self) -> MutexGuard<'_, Seen> {
         lock(&self.seen)
-    }
-
-    fn is_superseded(&self, object: &RevocationObject) -> bool {
-        let superseded = lock(&self.superseded);
-        superseded
-            .iter()
-            .any(|(name, version)| *name == object.name && *version == object.version)
-    }
-
-    fn mark_superseded(&self, object: &RevocationObject) {
-        let mut superseded = lock(&self.superseded);
-        if superseded.len() == STATUS_QUEUE_SIZE {
-            superseded.pop_front();
-        }
-        superseded.push_back((object.name.clone(), object.version.clone()));
     }
 }
 
@@ -305,7 +289,7 @@ impl Store {
     }
 
     async fn patch_status(&self, object: &RevocationObject, patch: Value) {
-        if self.observations.is_superseded(object) {
+        if self.observations.superseded.contains(object) {
             return;
         }
 
@@ -334,7 +318,7 @@ impl Store {
 
                 let stored = RevocationObject::new(stored);
                 if stored.version != object.version {
-                    self.observations.mark_superseded(object);
+                    self.observations.superseded.record(object);
                 }
                 if stored.status.are_accounts_pruned() {
                     tracing::warn!(
@@ -347,7 +331,7 @@ impl Store {
             }
             // Another replica wrote the status first, or the object was changed or deleted.
             Err(kube::Error::Api(status)) if matches!(&*status.reason, CONFLICT | NOT_FOUND) => {
-                self.observations.mark_superseded(object);
+                self.observations.superseded.record(object);
             }
             Err(error) => self.log_status_error(&error),
         }

@@ -9,6 +9,7 @@ use gatepass_core::timestamp::Timestamp;
 use kube::api::Preconditions;
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
+use tokio::time::Instant;
 
 use super::object::Object;
 
@@ -28,6 +29,8 @@ pub(super) struct RevocationObject {
     /// The accounts that other clusters have seen with the blocked username.
     pub(super) reported_accounts: Vec<ReportedAccount>,
     pub(super) status: Status,
+    /// If a list queued this copy for a status update, the time at which that list began.
+    pub(super) listed_at: Option<Instant>,
 }
 
 impl<'de> Deserialize<'de> for RevocationObject {
@@ -67,6 +70,7 @@ impl RevocationObject {
             reported_accounts: reported
                 .map_or(Vec::new(), |value| ReportedAccount::from_annotation(&value)),
             status: serde_json::from_value(take("status")).unwrap_or_default(),
+            listed_at: None,
         }
     }
 

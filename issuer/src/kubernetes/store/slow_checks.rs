@@ -133,6 +133,7 @@ impl Store {
         changed_after: u64,
         status_queue: &StatusQueue,
     ) -> kube::Result<()> {
+        let started_at = Instant::now();
         let list_len = &self.slow_checks.list_len;
         let mut snapshot = Snapshot::default();
         let mut outdated = Vec::new();
@@ -157,7 +158,8 @@ impl Store {
 
         // Queue these only now, because a status must not confirm a revocation before it is in
         // effect.
-        for revocation in outdated {
+        for mut revocation in outdated {
+            revocation.listed_at = Some(started_at);
             queue_status(revocation, status_queue);
         }
         Ok(())

@@ -316,3 +316,42 @@ async fn slow_lists_do_not_delay_the_next_status() {
 
     assert!(fixture.has_status("bob"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn status_is_written_again_after_a_restore() {
+    // With `etcdutl snapshot restore --bump-revision`, etcd's version does not go backwards.
+    for revision_bump in [0, 1000] {
+        let fixture = Fixture::running_with(0).await;
+        fixture.insert("bob", block_of("bob"));
+        let backup = fixture.api_server.state().objects.clone();
+        let backup_version = fixture.api_server.state().version;
+        fixture.advance_clocks(5).await;
+        assert!(fixture.has_status("bob"));
+
+        fixture.api_server.set_cut_off(true);
+        fixture.advance_clocks(5).await;
+        *fixture.api_server.state() = Default::default();
+        fixture.api_server.state().objects = backup;
+        fixture.api_server.state().version = backup_version + revision_bump;
+        assert!(!fixture.has_status("bob"));
+
+        fixture.api_server.set_cut_off(false);
+        fixture.advance_clocks(10).await;
+
+        assert!(fixture.has_status("bob"), "bumped by {revision_bump}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn revocation_that_reuses_a_version_after_a_restore_gets_a_status() {
+    let fixture = Fixture::running_with(0).await;
+    fixture.insert("bob", block_of("bob"));
+    fixture.advance_clocks(5).await;
+    *fixture.api_server.state() = Default::default();
+    fixture.advance_clocks(10).await;
+
+    fixture.insert("bob", block_of("bob"));
+    fixture.advance_clocks(5).await;
+
+    assert!(fixture.has_status("bob"));
+}
