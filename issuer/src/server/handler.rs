@@ -40,7 +40,7 @@ use super::tls::{ClientCertificate, common_name};
 use super::unread_body::UnreadBody;
 use super::{
     ClientName, Limits, ListenerConfig, ListenerRole, RemoteAddr, SharedListenerConfig,
-    proxy_protocol,
+    proxy_protocol, wait_for_stop,
 };
 use crate::clock;
 
@@ -89,8 +89,6 @@ impl ConnectionHandler {
     ) {
         let _unsupported = stream.set_nodelay(true);
         let _unsupported = enable_tcp_keepalive(&stream);
-        #[cfg(target_os = "linux")]
-        let _unsupported = settings::limit_unsent_bytes(&stream);
 
         let Some(config) = self.tls.as_ref().map(|tls| tls.load_full()) else {
             let peer = Peer {
@@ -228,9 +226,19 @@ impl ActiveConnection {
             return;
         };
         tokio::select! {
-            () = tunnel => {}
+            () = self.serve_tunnel(tunnel) => {}
             () = handle.cancelled() => {}
         }
+    }
+
+    async fn serve_tunnel(&self, mut tunnel: impl Future<Output = ()> + Unpin) {
+        tokio::select! {
+            () = &mut tunnel => return,
+            () = wait_for_stop(self.handler.stopping.clone()) => {}
+        }
+
+        self.connection.handle().mark_draining();
+        tunnel.await;
     }
 
     /// Serves requests until the connection is closed or upgraded.
@@ -257,6 +265,7 @@ impl ActiveConnection {
                 drop(http_connection);
                 return self.deliver_unsent_data(&owner).await;
             }
+            self.connection.handle().mark_draining();
             http_connection.as_mut().graceful_shutdown();
             self.drain(http_connection, &owner).await
         };

@@ -3,6 +3,8 @@
 mod crowds;
 mod http2;
 mod idle_connections;
+#[cfg(target_os = "linux")]
+mod paused_downloads;
 mod proxies;
 mod unread_bodies;
 

@@ -156,14 +156,6 @@ pub(super) fn enable_tcp_keepalive(stream: &TcpStream) -> rustix::io::Result<()>
     sockopt::set_socket_keepalive(stream, true)
 }
 
-/// Limits the data that the kernel holds and has not yet sent. By default, it holds megabytes for
-/// each client that does not read, and a slow reader's socket looks blocked for many seconds. Data in
-/// transit does not count, so this does not limit the data in each round trip.
-#[cfg(target_os = "linux")]
-pub(super) fn limit_unsent_bytes(stream: &TcpStream) -> std::io::Result<()> {
-    socket2::SockRef::from(stream).set_tcp_notsent_lowat(128 * 1024)
-}
-
 /// Enforces the limits that hyper does not. HTTP/2 allows any number of headers, each of which uses
 /// more memory than its size on the wire. The HTTP/1.1 buffer can grow to twice its maximum size.
 pub(super) fn exceeds_header_limits(request: &Request<Body>) -> bool {
