@@ -260,12 +260,13 @@ impl ActiveConnection {
         };
 
         let closing = async {
+            let has_ended = has_ended || self.start_drain(http_connection.as_mut()).await?;
+
             // After the client's GOAWAY, hyper ends as soon as it has written the last response.
             if has_ended {
                 drop(http_connection);
                 return self.deliver_unsent_data(&owner).await;
             }
-            self.connection.handle().mark_draining();
             http_connection.as_mut().graceful_shutdown();
             self.drain(http_connection, &owner).await
         };

@@ -145,11 +145,16 @@ fn get_frame(stream: u32) -> Vec<u8> {
 }
 
 impl RawClient {
-    /// Returns a client that has received a response to its first request.
-    async fn connect(server: &TestServer) -> Self {
+    async fn open(server: &TestServer, settings: &[u8]) -> Self {
         let mut client = Self(TcpStream::connect(server.address).await.unwrap());
         client.send(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await;
-        client.send(&frame(SETTINGS, 0, 0, b"")).await;
+        client.send(&frame(SETTINGS, 0, 0, settings)).await;
+        client
+    }
+
+    /// Returns a client that has received a response to its first request.
+    async fn connect(server: &TestServer) -> Self {
+        let mut client = Self::open(server, b"").await;
         client.send(&get_frame(1)).await;
         client.receive(DATA, 1).await.unwrap();
         client
@@ -305,4 +310,30 @@ async fn shutdown_writes_no_http1_response_to_an_http2_webhook_client() {
     let mut rest = Vec::new();
     client.0.read_to_end(&mut rest).await.unwrap();
     assert!(!String::from_utf8_lossy(&rest).contains("HTTP/1.1"));
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn shutdown_sends_its_ping_after_the_end_of_a_paused_download() {
+    const INITIAL_WINDOW_SIZE: [u8; 2] = [0, 4];
+    let window = (1_u32 << 20).to_be_bytes();
+    let download = Router::new().route("/", get(async || vec![0; 768 * KIB]));
+    let limits = Limits {
+        shutdown_timeout: Duration::from_secs(1),
+        ..generous_limits()
+    };
+    let server = start_server(download, limits, None).await;
+    let mut client = RawClient::open(&server, &[&INITIAL_WINDOW_SIZE[..], &window].concat()).await;
+    client.send(&frame(WINDOW_UPDATE, 0, 0, &window)).await;
+    client.send(&get_frame(1)).await;
+    client.receive(DATA, 0).await.unwrap();
+
+    // On a paused clock, the server's timers expire only after it has written all that it can.
+    tokio::time::pause();
+    server.stop.send(()).unwrap();
+    drop(server.task.await.unwrap());
+    tokio::time::resume();
+
+    assert!(client.receive(DATA, 1).await.is_some());
+    assert!(client.receive(PING, 0).await.is_some());
 }
