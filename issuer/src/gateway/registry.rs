@@ -1,5 +1,5 @@
 //! Tracks open requests and closes them when their user loses access. The API server authorizes a
-//! request only when it starts. [`ending`](super::ending) decides how a closed request ends.
+//! request only when it starts. [`ending`] decides how a closed request ends.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicI64, Ordering};
