@@ -94,6 +94,20 @@ async fn skip_time(duration: Duration) {
     tokio::time::resume();
 }
 
+/// Returns the row of `/proc/net/tcp` for the server's end of a connection. A row can be missed
+/// while other sockets open and close.
+#[cfg(target_os = "linux")]
+fn server_socket_fields(server: &TestServer, client: &TcpStream) -> Option<Vec<String>> {
+    let [local, remote] = [server.address, client.local_addr().unwrap()]
+        .map(|address| format!(":{:04X}", address.port()));
+
+    let table = std::fs::read_to_string("/proc/net/tcp").unwrap();
+    table
+        .lines()
+        .map(|line| line.split_ascii_whitespace().map(str::to_owned).collect())
+        .find(|row: &Vec<_>| row[1].ends_with(&local) && row[2].ends_with(&remote))
+}
+
 const GET: &str = "GET / HTTP/1.1\r\nHost: h\r\n\r\n";
 const GET_AND_CLOSE: &str = "GET / HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n";
 
@@ -121,18 +135,9 @@ async fn enables_tcp_keepalive() {
     let mut client = TcpStream::connect(server.address).await.unwrap();
     client.write_all(GET.as_bytes()).await.unwrap();
     client.read_exact(&mut [0; 12]).await.unwrap();
-    let ports = [server.address, client.local_addr().unwrap()]
-        .map(|address| format!(":{:04X}", address.port()));
     // `/proc/net/tcp` shows a pending keepalive timer as type 02.
-    let has_keepalive_timer = || {
-        let connections = std::fs::read_to_string("/proc/net/tcp").unwrap();
-        connections.lines().any(|line| {
-            let fields: Vec<_> = line.split_ascii_whitespace().collect();
-            fields[1].ends_with(&ports[0])
-                && fields[2].ends_with(&ports[1])
-                && fields[5].starts_with("02:")
-        })
-    };
+    let has_keepalive_timer =
+        || server_socket_fields(&server, &client).is_some_and(|row| row[5].starts_with("02:"));
     let timer_set = async {
         while !has_keepalive_timer() {
             tokio::time::sleep(Duration::from_millis(10)).await;

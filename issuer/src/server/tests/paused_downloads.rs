@@ -1,4 +1,5 @@
-//! The kernel finishes a download that is still paused when the server closes its connection.
+//! The kernel holds little of a paused download while the server runs, and finishes the download
+//! when the server closes its connection.
 
 use super::*;
 
@@ -36,6 +37,22 @@ async fn received_after_shutdown(request: &str) -> usize {
     drop(server.task.await.unwrap());
 
     1 + client.read_to_end(&mut Vec::new()).await.unwrap()
+}
+
+#[tokio::test]
+async fn kernel_holds_little_of_a_paused_download_before_shutdown() {
+    for request in [GET, UPGRADE] {
+        let (server, client) = start_download(request).await;
+
+        // On a paused clock, a timer expires only after the server has written all that it can.
+        skip_time(Duration::from_secs(10)).await;
+
+        let row = (0..100).find_map(|_| server_socket_fields(&server, &client));
+        let row = row.expect("the connection is open");
+        let (send_queue, _receive_queue) = row[4].split_once(':').unwrap();
+        let held = usize::from_str_radix(send_queue, 16).unwrap();
+        assert!(held < DOWNLOAD_LEN / 2, "{held} bytes for {request:?}");
+    }
 }
 
 #[tokio::test]
