@@ -470,7 +470,7 @@ impl Replica {
         self.server.metrics()
     }
 
-    /// Returns the log so far.
+    /// Returns the log so far. A line can appear after the response that it concerns.
     pub fn log(&self) -> String {
         std::fs::read_to_string(self.server.path_stem.with_extension("log"))
             .expect("the log file exists")
@@ -636,7 +636,7 @@ impl Issuer {
         self.server.metrics()
     }
 
-    /// Returns the log so far.
+    /// Returns the log so far. A line can appear after the response that it concerns.
     pub fn log(&self) -> String {
         std::fs::read_to_string(self.setup.dir.join("issuer.log")).expect("the log file exists")
     }

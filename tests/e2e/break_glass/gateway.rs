@@ -148,10 +148,9 @@ fn audits_every_request_as_the_certificate_user() {
         assert_eq!(record["authMethod"], "breakGlass");
         assert_eq!(record["credentialId"], client.credential_id);
     }
-    assert_eq!(
-        findings_for(&issuer, &client.credential_id),
-        ["break-glass-used"]
-    );
+    until("the three requests have caused one finding", || {
+        findings_for(&issuer, &client.credential_id) == ["break-glass-used"]
+    });
     let active_session = client.get("/v1/people", &[]).json()["sessions"][0].take();
     assert_eq!(
         (&active_session["by"], &active_session["session"]),
@@ -284,10 +283,10 @@ fn only_its_credential_id_revokes_a_certificate() {
     // the watch.
     wait_until_closed(watch);
     stolen_client.assert_refused(403, "access was revoked: key copied");
-    assert_eq!(
-        findings_for(&issuer, &stolen_client.credential_id),
-        ["break-glass-used", "known-bad-credential"]
-    );
+    until("the refused request has caused a second finding", || {
+        let findings = findings_for(&issuer, &stolen_client.credential_id);
+        findings == ["break-glass-used", "known-bad-credential"]
+    });
     assert_eq!(other_client.get(SECRETS_PATH, &[]).status, 200);
 }
 

@@ -125,10 +125,9 @@ fn reports_the_use_of_a_certificate_that_is_revoked_by_its_hash() {
     });
     request().expect_refused(&["access was revoked"]);
 
-    assert_eq!(
-        findings_for(&world.issuer, id),
-        ["break-glass-used", "known-bad-credential"]
-    );
+    until("the refused requests have caused a second finding", || {
+        findings_for(&world.issuer, id) == ["break-glass-used", "known-bad-credential"]
+    });
 }
 
 /// A machine without a kubeconfig, for [`init`].

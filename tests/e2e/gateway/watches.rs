@@ -287,9 +287,8 @@ fn warns_once_when_apiserver_lacks_http2() {
     let _runtime_guard = runtime().enter();
     let alice = Watcher::with_api_server_flags("http1", &["--disable-http2-serving"]);
     alice.assert_each_sees_change(&mut alice.open_watches(3));
-    let log = alice.world.issuer.log();
-    assert_eq!(
-        log.matches("each watch needs its own connection").count(),
-        1
-    );
+    until("the issuer has warned exactly once", || {
+        let log = alice.world.issuer.log();
+        log.matches("each watch needs its own connection").count() == 1
+    });
 }

@@ -98,7 +98,10 @@ fn login_warnings_do_not_fail_the_check() {
     assert!(ok, "{output}");
     assert_line(&output, "WARNING  device flow", &["its own host"]);
     assert_line(&output, "WARNING", &["does not request the scope `email`"]);
-    assert_line(&world.issuer.log(), "", &["WARN", "the scope `email`"]);
+    let log = until("the issuer has logged the missing scope", || {
+        Some(world.issuer.log()).filter(|log| log.contains("the scope `email`"))
+    });
+    assert_line(&log, "", &["WARN", "the scope `email`"]);
 }
 
 #[test]

@@ -210,8 +210,10 @@ fn invalid_config_is_reported_but_not_applied() {
         ["dev", "ops", "system:authenticated"],
         "no part of the invalid configuration is applied"
     );
-    let log = world.issuer.log();
-    assert!(log.contains("certificate.ttl: invalid value"), "{log}");
+    until("the issuer has logged the cause", || {
+        let log = world.issuer.log();
+        log.contains("certificate.ttl: invalid value")
+    });
     world
         .issuer
         .edit(|config| config["certificate"]["ttl"] = "10m".into());

@@ -445,8 +445,10 @@ fn partition_fails_closed_only_in_strict_mode() {
                 .denial_reason("before-partition", "", "", "")
                 .is_none()
         );
-        let log = fixture.issuer.log();
-        assert!(log.contains("the revocations cannot be read"), "{log}");
+        until("the issuer has logged the outage", || {
+            let log = fixture.issuer.log();
+            log.contains("the revocations cannot be read")
+        });
     }
 
     delete(cluster, "during-partition");

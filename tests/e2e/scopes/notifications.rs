@@ -260,6 +260,9 @@ fn failing_webhook_does_not_affect_access() {
     );
     write_secret(&url_file, &receiver.url());
     wait_for_count(&world.issuer, "delivered", 1);
+    until("the issuer has logged the failed attempt", || {
+        world.issuer.log().contains("Connection refused")
+    });
 
     let audit = json!(world.issuer.audit()).to_string();
     for output in [
@@ -270,5 +273,4 @@ fn failing_webhook_does_not_affect_access() {
     ] {
         assert!(!output.contains(URL_SECRET), "{output}");
     }
-    assert!(world.issuer.log().contains("Connection refused"));
 }
