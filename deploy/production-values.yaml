@@ -2,7 +2,7 @@
 # docs/production-checklist.md has the steps that values cannot do.
 
 url: https://gatepass.example.com
-image: registry.example.com/gatepass-issuer:0.7.0
+image: registry.example.com/gatepass-issuer:0.8.0
 idp:
   issuer: https://idp.example.com
   # No API server or other application may accept this client.
