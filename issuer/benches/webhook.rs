@@ -279,6 +279,7 @@ fn spawn_server(router: Router, webhooks: &Webhooks) -> std::net::SocketAddr {
         max_connection_age: Duration::from_secs(3600),
         shutdown_timeout: Duration::from_secs(1),
         memory_use: || None,
+        socket_memory: || None,
     };
     std::thread::spawn(move || {
         let _runtime_guard = runtime.enter();

@@ -5,12 +5,14 @@
 //! memory is plentiful. So the replica reads its cgroup, as Envoy's overload manager does.
 
 mod cgroup;
+mod socket_room;
 
 use std::cmp::Reverse;
 use std::sync::Mutex;
 use std::time::Duration;
 
-pub(crate) use cgroup::used_share;
+pub(crate) use cgroup::{socket_memory, used_share};
+pub(crate) use socket_room::{SocketMemory, SocketRoom, SocketSampler};
 use tokio::time::Instant;
 
 use crate::sync::lock;

@@ -8,6 +8,7 @@ mod proxies;
 mod proxy_protocol;
 mod socket;
 mod stream_reset;
+mod tcp;
 mod tls;
 mod unread_body;
 mod usage;
@@ -36,7 +37,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio_rustls::rustls::ServerConfig;
 
-use crate::memory::MemoryUse;
+use crate::memory::{MemoryUse, SocketRoom, SocketSampler};
 use crate::workers::Workers;
 
 /// The length of the public listener's queue in the kernel, which `net.core.somaxconn` can lower.
@@ -78,6 +79,8 @@ pub struct Limits {
     pub shutdown_timeout: Duration,
     /// Decides when [`ListenerRole::Public`] sheds unauthenticated connections.
     pub memory_use: MemoryUse,
+    /// Decides when the unsent data of each connection is limited.
+    pub socket_memory: SocketSampler,
 }
 
 /// The client's address, stored in each request's extensions. Behind a trusted proxy, it is the
@@ -167,6 +170,7 @@ pub async fn serve(
             pool: Arc::clone(&pool),
             body_slots: BodySlots::default(),
             window_slots: Arc::new(Semaphore::new(MAX_WIDE_WINDOWS)),
+            socket_room: SocketRoom::sampled(limits.socket_memory),
             router,
             limits,
             stopping,

@@ -216,6 +216,7 @@ impl Replica {
             max_connection_age: MAX_CONNECTION_AGE,
             shutdown_timeout: targets.startup.limits.shutdown_timeout.0,
             memory_use: memory::used_share,
+            socket_memory: memory::socket_memory,
         };
         let readiness = Readiness::default();
         let health = routes::health_router(Health {

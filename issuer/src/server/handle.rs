@@ -29,7 +29,6 @@ struct Status {
     progress: WriteProgress,
     cancel: watch::Sender<bool>,
     is_reset: AtomicBool,
-    is_draining: AtomicBool,
 }
 
 /// Whether the client reads what is written to its socket.
@@ -103,15 +102,6 @@ impl ConnectionHandle {
 
     pub(crate) fn is_reset(&self) -> bool {
         self.status.is_reset.load(Ordering::Acquire)
-    }
-
-    /// Records that the connection will be closed soon, even if its client has not read everything.
-    pub(super) fn mark_draining(&self) {
-        self.status.is_draining.store(true, Ordering::Relaxed);
-    }
-
-    pub(super) fn is_draining(&self) -> bool {
-        self.status.is_draining.load(Ordering::Relaxed)
     }
 
     #[cfg(test)]

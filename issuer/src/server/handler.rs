@@ -36,13 +36,15 @@ use super::handle::ConnectionHandle;
 use super::pool::Pool;
 use super::proxies::BodySlots;
 use super::socket::{Socket, Transport};
+use super::tcp::ClientStream;
 use super::tls::{ClientCertificate, common_name};
 use super::unread_body::UnreadBody;
 use super::{
     ClientName, Limits, ListenerConfig, ListenerRole, RemoteAddr, SharedListenerConfig,
-    proxy_protocol, wait_for_stop,
+    proxy_protocol,
 };
 use crate::clock;
+use crate::memory::SocketRoom;
 
 /// State shared by all connections of a listener.
 #[derive(Clone)]
@@ -53,6 +55,7 @@ pub(super) struct ConnectionHandler {
     pub(super) body_slots: BodySlots,
     /// Permits for [`MAX_WIDE_WINDOWS`].
     pub(super) window_slots: Arc<Semaphore>,
+    pub(super) socket_room: Arc<SocketRoom>,
     pub(super) router: Router,
     pub(super) limits: Limits,
     pub(super) stopping: watch::Receiver<bool>,
@@ -98,12 +101,14 @@ impl ConnectionHandler {
                 name: None,
             };
             let connection = Connection::new(None, Some(slot), handle);
+            let stream = ClientStream::new(stream, Arc::clone(&self.socket_room));
             return self.into_active(peer, connection).serve(stream).await;
         };
 
         // Box the handshake and its stream. Otherwise each would add its size to this future for
         // the connection's lifetime.
-        let handshake = Box::pin(handshake(stream, remote, config));
+        let room = Arc::clone(&self.socket_room);
+        let handshake = Box::pin(handshake(stream, remote, config, room));
         let (stream, peer) = tokio::select! {
             accepted = timeout(self.limits.handshake_timeout, handshake) => match accepted {
                 Ok(Some(accepted)) => accepted,
@@ -158,7 +163,8 @@ async fn handshake(
     mut stream: TcpStream,
     mut remote: SocketAddr,
     config: Arc<ListenerConfig>,
-) -> Option<(Box<TlsStream<TcpStream>>, Peer)> {
+    room: Arc<SocketRoom>,
+) -> Option<(Box<TlsStream<ClientStream>>, Peer)> {
     if config.proxy_protocol.contains(remote.ip()) {
         let source = proxy_protocol::read_source(&mut stream).await;
         let source = source
@@ -170,7 +176,7 @@ async fn handshake(
 
     let proxy = config.terminating_proxy(remote);
     let tls = TlsAcceptor::from(Arc::clone(proxy.map_or(&config.tls, |proxy| &proxy.tls)));
-    let stream = tls.accept(stream).await;
+    let stream = tls.accept(ClientStream::new(stream, room)).await;
     let stream = stream
         .inspect_err(|error| tracing::debug!(%remote, %error, "TLS handshake failed"))
         .ok()?;
@@ -204,7 +210,7 @@ fn finish(mut response: Response) -> Response {
     response
 }
 
-fn client_certificate(stream: &TlsStream<TcpStream>) -> Option<&[u8]> {
+fn client_certificate(stream: &TlsStream<ClientStream>) -> Option<&[u8]> {
     Some(stream.get_ref().1.peer_certificates()?.first()?)
 }
 
@@ -226,19 +232,9 @@ impl ActiveConnection {
             return;
         };
         tokio::select! {
-            () = self.serve_tunnel(tunnel) => {}
+            () = tunnel => {}
             () = handle.cancelled() => {}
         }
-    }
-
-    async fn serve_tunnel(&self, mut tunnel: impl Future<Output = ()> + Unpin) {
-        tokio::select! {
-            () = &mut tunnel => return,
-            () = wait_for_stop(self.handler.stopping.clone()) => {}
-        }
-
-        self.connection.handle().mark_draining();
-        tunnel.await;
     }
 
     /// Serves requests until the connection is closed or upgraded.
@@ -260,8 +256,6 @@ impl ActiveConnection {
         };
 
         let closing = async {
-            let has_ended = has_ended || self.start_drain(http_connection.as_mut()).await?;
-
             // After the client's GOAWAY, hyper ends as soon as it has written the last response.
             if has_ended {
                 drop(http_connection);

@@ -11,6 +11,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 
 use super::ConnectionHandle;
+use super::tcp::ClientStream;
 use crate::sync::lock;
 
 /// A shorter write does not count as progress. It is probably an HTTP/2 ping or window update, which
@@ -18,27 +19,21 @@ use crate::sync::lock;
 const MIN_PROGRESS_LEN: usize = 64;
 /// rustls buffers this much in front of a blocked socket.
 const TLS_BUFFER_LEN: usize = 64 * 1024;
-/// Limits the data that the kernel holds and has not yet sent. By default, it holds megabytes for
-/// each client that does not read, and a slow reader's socket looks blocked for many seconds. Data in
-/// transit does not count, so this does not limit the data in each round trip.
-const UNSENT_LIMIT: u32 = 128 * 1024;
-/// Makes the kernel use its default instead of [`UNSENT_LIMIT`].
-const DEFAULT_UNSENT_LIMIT: u32 = 0;
 
 /// A TCP connection, with or without TLS.
 pub(super) trait Transport: AsyncRead + AsyncWrite + Unpin + Send + 'static {
     fn tcp(&self) -> &TcpStream;
 }
 
-impl Transport for TcpStream {
+impl Transport for ClientStream {
     fn tcp(&self) -> &TcpStream {
-        self
+        self.as_ref()
     }
 }
 
-impl Transport for Box<TlsStream<TcpStream>> {
+impl Transport for Box<TlsStream<ClientStream>> {
     fn tcp(&self) -> &TcpStream {
-        self.get_ref().0
+        self.get_ref().0.as_ref()
     }
 }
 
@@ -52,7 +47,6 @@ pub(super) struct Socket<S: Transport> {
     /// While the socket is blocked, the bytes that TLS may still accept although the client reads
     /// nothing.
     blocked: Option<usize>,
-    has_unsent_limit: bool,
 }
 
 pub(super) struct Owner<S> {
@@ -74,8 +68,6 @@ impl<S> Owner<S> {
 
 impl<S: Transport> Socket<S> {
     pub(super) fn new(stream: S, connection: ConnectionHandle) -> (Self, Arc<Owner<S>>) {
-        set_unsent_limit(stream.tcp(), UNSENT_LIMIT);
-
         let owner = Arc::new(Owner {
             returned: Mutex::new(None),
             ignores_shutdown: AtomicBool::new(false),
@@ -85,7 +77,6 @@ impl<S: Transport> Socket<S> {
             owner: Arc::clone(&owner),
             connection,
             blocked: None,
-            has_unsent_limit: true,
         };
         (socket, owner)
     }
@@ -113,29 +104,8 @@ impl<S: Transport> Socket<S> {
             _ => {}
         }
         self.blocked = blocked;
-
-        if blocked.is_some() && self.connection.is_draining() {
-            self.lift_unsent_limit();
-        }
-    }
-
-    /// Lets the kernel take the end of a paused download, which it can still deliver after the socket
-    /// is closed. The kernel then reports the socket as writable, which resumes the blocked write.
-    fn lift_unsent_limit(&mut self) {
-        if self.has_unsent_limit {
-            self.has_unsent_limit = false;
-            set_unsent_limit(self.stream().tcp(), DEFAULT_UNSENT_LIMIT);
-        }
     }
 }
-
-#[cfg(target_os = "linux")]
-fn set_unsent_limit(stream: &TcpStream, limit: u32) {
-    let _unsupported = socket2::SockRef::from(stream).set_tcp_notsent_lowat(limit);
-}
-
-#[cfg(not(target_os = "linux"))]
-fn set_unsent_limit(_stream: &TcpStream, _limit: u32) {}
 
 impl<S: Transport> Drop for Socket<S> {
     fn drop(&mut self) {

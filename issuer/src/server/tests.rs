@@ -42,6 +42,7 @@ fn limits() -> Limits {
         max_connection_age: Duration::from_secs(60),
         shutdown_timeout: Duration::from_secs(5),
         memory_use: || None,
+        socket_memory: || None,
     }
 }
 

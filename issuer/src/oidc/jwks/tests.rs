@@ -90,6 +90,7 @@ impl FakeProvider {
             max_connection_age: long_timeout,
             shutdown_timeout: long_timeout,
             memory_use: || None,
+            socket_memory: || None,
         };
         tokio::spawn(server::serve(
             listener,

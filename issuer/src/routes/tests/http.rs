@@ -166,6 +166,7 @@ async fn oversized_request_receives_413() {
         max_connection_age: timeout,
         shutdown_timeout: timeout,
         memory_use: || None,
+        socket_memory: || None,
     };
 
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

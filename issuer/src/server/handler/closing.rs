@@ -23,9 +23,6 @@ const RETRY_ELSEWHERE: &[u8] = b"HTTP/1.1 429 Too Many Requests\r\n\
 const API_SERVER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The time that a webhook listener needs to close its connections.
 pub const WEBHOOK_SHUTDOWN_TIME: Duration = API_SERVER_TIMEOUT.saturating_mul(2);
-/// The time for the end of a paused download to get from the API server into the client's socket. It
-/// is half of the shortest `limits.shutdownTimeout`.
-const SOCKET_FILL_TIME: Duration = Duration::from_millis(500);
 
 impl ActiveConnection {
     /// Waits until the connection should stop accepting requests.
@@ -66,29 +63,6 @@ impl ActiveConnection {
 
         let first_request = self.connection.handle().usage().until_used();
         let _timed_out = timeout_at(deadline, first_request).await;
-    }
-
-    /// Lets the kernel take the end of a paused download. Returns whether `http_connection` has ended
-    /// meanwhile.
-    ///
-    /// With HTTP/2, that data must precede the ping of a graceful shutdown. A client that acknowledges
-    /// the ping after the socket was closed gets a reset, and loses whatever follows the ping.
-    pub(super) async fn start_drain(
-        &self,
-        http_connection: impl Future<Output = Result<(), BoxError>>,
-    ) -> Result<bool, BoxError> {
-        let handle = self.connection.handle();
-        handle.mark_draining();
-
-        let is_blocked = !handle.blocked_time(Instant::now()).is_zero();
-        if !is_blocked || !self.uses_http2() {
-            return Ok(false);
-        }
-
-        match timeout(SOCKET_FILL_TIME, http_connection).await {
-            Ok(result) => result.map(|()| true),
-            Err(_elapsed) => Ok(false),
-        }
     }
 
     /// Lets `http_connection` finish its requests, and closes its socket.

@@ -314,7 +314,7 @@ async fn shutdown_writes_no_http1_response_to_an_http2_webhook_client() {
 
 #[cfg(target_os = "linux")]
 #[tokio::test]
-async fn shutdown_sends_its_ping_after_the_end_of_a_paused_download() {
+async fn pings_follow_the_end_of_a_paused_download() {
     const INITIAL_WINDOW_SIZE: [u8; 2] = [0, 4];
     let window = (1_u32 << 20).to_be_bytes();
     let download = Router::new().route("/", get(async || vec![0; 768 * KIB]));
@@ -330,6 +330,8 @@ async fn shutdown_sends_its_ping_after_the_end_of_a_paused_download() {
 
     // On a paused clock, the server's timers expire only after it has written all that it can.
     tokio::time::pause();
+    let past_the_first_keepalive_ping = Duration::from_secs(36);
+    tokio::time::sleep(past_the_first_keepalive_ping).await;
     server.stop.send(()).unwrap();
     drop(server.task.await.unwrap());
     tokio::time::resume();

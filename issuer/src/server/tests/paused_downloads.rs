@@ -1,7 +1,8 @@
-//! The kernel holds little of a paused download while the server runs, and finishes the download
-//! when the server closes its connection.
+//! While memory is plentiful, the kernel finishes a paused download after the server has closed its
+//! connection. While sockets are full, it holds little of the download.
 
 use super::*;
+use crate::memory::SocketMemory;
 
 /// More than a socket accepts with the limit on unsent data, and less than it accepts without it.
 const DOWNLOAD_LEN: usize = 768 * 1024;
@@ -18,11 +19,11 @@ async fn shell(Extension(connection): Extension<Connection>, request: Request<Bo
 }
 
 /// Returns a client that has read the first byte of the download.
-async fn start_download(request: &str) -> (TestServer, TcpStream) {
+async fn start_download(request: &str, limits: Limits) -> (TestServer, TcpStream) {
     let router = Router::new()
         .route("/", get(async || vec![0; DOWNLOAD_LEN]))
         .route("/shell", get(shell));
-    let server = start_server(router, limits(), None).await;
+    let server = start_server(router, limits, None).await;
 
     let mut client = TcpStream::connect(server.address).await.unwrap();
     client.write_all(request.as_bytes()).await.unwrap();
@@ -31,7 +32,7 @@ async fn start_download(request: &str) -> (TestServer, TcpStream) {
 }
 
 async fn received_after_shutdown(request: &str) -> usize {
-    let (server, mut client) = start_download(request).await;
+    let (server, mut client) = start_download(request, limits()).await;
 
     server.stop.send(()).unwrap();
     drop(server.task.await.unwrap());
@@ -40,9 +41,13 @@ async fn received_after_shutdown(request: &str) -> usize {
 }
 
 #[tokio::test]
-async fn kernel_holds_little_of_a_paused_download_before_shutdown() {
+async fn kernel_holds_little_of_a_paused_download_while_sockets_are_full() {
+    let limits = Limits {
+        socket_memory: || Some(SocketMemory { held: 1, free: 0 }),
+        ..limits()
+    };
     for request in [GET, UPGRADE] {
-        let (server, client) = start_download(request).await;
+        let (server, client) = start_download(request, limits).await;
 
         // On a paused clock, a timer expires only after the server has written all that it can.
         skip_time(Duration::from_secs(10)).await;

@@ -79,6 +79,7 @@ impl Listener {
             max_connection_age: TIMEOUT,
             shutdown_timeout: TIMEOUT,
             memory_use: || None,
+            socket_memory: || None,
         };
         let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = socket.local_addr().unwrap();

@@ -64,6 +64,7 @@ impl Proxy {
             max_connection_age: TIMEOUT,
             shutdown_timeout: TIMEOUT,
             memory_use: || None,
+            socket_memory: || None,
         };
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let stream = TcpStream::connect(listener.local_addr().unwrap())
