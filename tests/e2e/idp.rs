@@ -3,6 +3,7 @@
 mod algorithms;
 mod backchannel_logout;
 mod claims;
+mod client_credentials;
 mod doctor;
 mod expressions;
 mod failures;

@@ -64,6 +64,11 @@ impl Client {
         }
     }
 
+    /// Tells the gateway who approved the certificate, as `open` does.
+    pub(crate) fn report_approval(&self) {
+        assert_eq!(self.send_evidence(&self.evidence), 204);
+    }
+
     fn send_evidence(&self, evidence: &str) -> u16 {
         post_evidence(&self.http, &self.url, evidence)
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::{CLIENT_ID, Provider};
-use crate::net::http::{Http, free_port};
+use crate::net::http::{Http, HttpResponse, free_port};
 use crate::net::pki::TestCa;
 use crate::system::paths::{keycloak, root};
 use crate::system::process::{ManagedProcess, StopSignal, within, write_atomically};
@@ -81,6 +81,25 @@ impl Keycloak {
         server
     }
 
+    /// Registers a confidential client with a service account, and returns that account's ID. The
+    /// client also accepts users' passwords, as it does if an administrator leaves that flow on.
+    pub fn add_service_account(&self, client_id: &str, secret: &str) -> String {
+        let client = json!({
+            "id": client_id,
+            "clientId": client_id,
+            "secret": secret,
+            "publicClient": false,
+            "serviceAccountsEnabled": true,
+            "standardFlowEnabled": false,
+            "directAccessGrantsEnabled": true,
+        });
+        self.admin("POST", "/test/clients", &client);
+
+        let path = format!("/test/clients/{client_id}/service-account-user");
+        let account = self.admin("GET", &path, &json!({})).json();
+        account["id"].as_str().expect("an ID").to_owned()
+    }
+
     /// Disables an account, as an administrator does to offboard a user.
     pub fn disable(&self, user: &str) {
         self.admin(
@@ -115,7 +134,7 @@ impl Keycloak {
         Some(format!("Bearer {}", tokens["access_token"].as_str()?))
     }
 
-    fn admin(&self, method: &str, path: &str, body: &Value) {
+    fn admin(&self, method: &str, path: &str, body: &Value) -> HttpResponse {
         let token = self.admin_token().expect("the administrator can log in");
         let headers = [
             ("authorization", token.as_str()),
@@ -133,6 +152,7 @@ impl Keycloak {
             "{method} {path}: {}",
             String::from_utf8_lossy(&response.body)
         );
+        response
     }
 }
 
