@@ -208,7 +208,7 @@ fn warning(file: &str) -> String {
 }
 
 /// Returns a directory that has these files in `logs/`.
-fn export(name: &str, files: &[(&str, &[u8])]) -> PathBuf {
+fn export(name: &'static str, files: &[(&str, &[u8])]) -> PathBuf {
     let dir = DIRS.dir(name);
     fs::create_dir(dir.join("logs")).expect("the directory is writable");
     for (name, contents) in files {

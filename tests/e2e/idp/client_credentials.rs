@@ -41,7 +41,8 @@ fn documented_job_logs_in_beside_the_users() {
     setup.edit(|config| config["authentication"]["jwt"] = providers);
     let cluster = DIRS.shared_cluster();
     let issuer = setup.for_cluster(cluster).serve();
-    let grant = block_with(PAGE, "rolebinding jenkins");
+    // The role `edit` is empty, because this cluster has no controller that aggregates it.
+    let grant = block_with(PAGE, "rolebinding jenkins").replace("=edit", "=cluster-admin");
     cluster.admin_ok(&grant.split(' ').skip(1).collect::<Vec<_>>());
 
     let mut runner = Machine::without_idp(&dir.join("runner"), None, None);
