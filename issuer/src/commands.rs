@@ -150,33 +150,43 @@ fn run_check(config_file: &Path, online: bool, clock: Clock) -> Result<(), Comma
     } else {
         ("loads, but has problems", Tone::Warning)
     };
-    let file = config_file.display();
-    let details = format!(
-        "cluster {}, {} identity provider(s)\n{}{}\n{}\nEach user runs this once:\n  {}\n",
-        config.cluster.id,
-        config.cluster.authenticators.len(),
-        check::required_claims::describe(&config.cluster),
-        rotate::describe(&config.keys, clock()),
-        check::algorithms::describe(&configuration, &config, clock()),
-        setup_line(&config.cluster.url, config.cluster.issuer_ca.as_deref())
+    let screen = Screen::stdout().unwrap_or_default();
+    let header = format!(
+        "{} {}\n",
+        config_file.display(),
+        screen.paint(tone, verdict)
     );
-
-    // At a terminal, the details follow the results.
-    let (header, footer) = match Screen::stdout() {
-        Some(screen) => (
-            format!("{file} {}\n", screen.paint(tone, verdict)),
-            format!("\nConfigured: {details}"),
-        ),
-        None => (format!("{file} {verdict}: {details}"), String::new()),
-    };
     write_stdout(header.as_bytes())?;
 
+    let summary = screen.wrap(&summarize(&configuration, &config, clock()), 2);
     if online {
         results.extend(online_results(&configuration, &config, clock)?);
     }
     let outcome = report_results(&results);
-    write_stdout(footer.as_bytes())?;
+
+    // Scripts search for the last two lines.
+    let command = setup_line(&config.cluster.url, config.cluster.issuer_ca.as_deref());
+    write_stdout(format!("\n{summary}\n\nEach user runs this once:\n  {command}\n").as_bytes())?;
     outcome
+}
+
+/// Describes the cluster, the claims that it requires, and its keys.
+fn summarize(configuration: &Configuration, config: &RuntimeConfig, now: Timestamp) -> String {
+    let cluster = &config.cluster;
+    format!(
+        "Configured: cluster {}, {}\n{}{}\n{}",
+        cluster.id,
+        quantity(cluster.authenticators.len() as u64, "identity provider"),
+        check::required_claims::describe(cluster),
+        rotate::describe(&config.keys, now),
+        check::algorithms::describe(configuration, config, now),
+    )
+}
+
+/// A number and a noun that agrees with it, such as "1 day" or "2 days".
+fn quantity(count: u64, noun: &str) -> String {
+    let ending = if count == 1 { "" } else { "s" };
+    format!("{count} {noun}{ending}")
 }
 
 fn online_results(

@@ -111,7 +111,7 @@ fn commands_exit_as_documented() {
     assert_eq!(run(&["--version"]), (Some(0), version, String::new()));
     let (code, stdout, _) = run(&["check", "--config", &config]);
     assert!(
-        code == Some(0) && stdout.contains("is valid: cluster demo-"),
+        code == Some(0) && stdout.contains("Configured: cluster demo-"),
         "{stdout}"
     );
     let (code, stdout, stderr) = run(&["kubeconfig", "--config", &config]);
@@ -142,10 +142,33 @@ fn check_names_the_algorithm_that_init_chose() {
 
         let (code, stdout, _) = run(&["check", "--config", &format!("{dir}/issuer.yaml")]);
         let keys = "client CA, serving CA, webhook CA, webhook certificate, serving certificate";
-        assert!(code == Some(0) && stdout.contains("is valid: "), "{stdout}");
+        assert!(
+            code == Some(0) && stdout.contains(" is valid\n"),
+            "{stdout}"
+        );
         assert!(stdout.contains(&format!("{curve}: {keys}\n")), "{stdout}");
         assert_eq!(stdout.contains("#change-the-algorithm"), curve == "P-256");
     }
+}
+
+#[test]
+fn check_prints_the_verdict_first_and_the_setup_command_last() {
+    let dir = tempfile::tempdir().unwrap();
+    let config = init(dir.path());
+    let yaml = std::fs::read_to_string(&config).unwrap();
+    std::fs::write(&config, yaml + "keyRotation: {interval: 90d}\n").unwrap();
+
+    let (_, stdout, _) = run(&["check", "--config", &config]);
+
+    let lines: Vec<_> = stdout.lines().collect();
+    let [verdict, result, "", summary, .., "", heading, command] = lines[..] else {
+        panic!("{stdout}");
+    };
+    assert_eq!(verdict, format!("{config} loads, but has problems"));
+    assert!(result.starts_with("FAILED   keyRotation"), "{stdout}");
+    assert!(summary.ends_with(", 1 identity provider"), "{stdout}");
+    assert_eq!(heading, "Each user runs this once:");
+    assert!(command.starts_with("  kubectl gatepass setup "), "{stdout}");
 }
 
 #[test]
@@ -157,7 +180,8 @@ fn check_rejects_a_schedule_that_cannot_run() {
     let (code, stdout, _) = run(&["check", "--config", &config]);
     assert_eq!(code, Some(1));
     assert!(
-        stdout.contains("Keys: 0 day(s) old") && stdout.contains("keyRotation: in direct mode"),
+        stdout.contains("Keys: less than a day old")
+            && stdout.contains("keyRotation: in direct mode"),
         "{stdout}"
     );
 }
@@ -229,6 +253,7 @@ fn check_names_the_required_claims_of_each_provider() {
     let (code, stdout, stderr) = run(&["check", "--config", &config]);
 
     assert_eq!(code, Some(0), "{stderr}");
+    assert!(stdout.contains(", 2 identity providers\n"), "{stdout}");
     for expected in [
         r#"Required claims from https://own.test: hd="example.com", the expression "claims.active == true""#,
         "Required claims from https://open.test: none",

@@ -7,7 +7,7 @@ use gatepass_core::timestamp::Timestamp;
 use gatepass_terminal::wait::wait_for;
 
 use super::check::CheckResult;
-use super::{CommandError, write_stdout};
+use super::{CommandError, quantity, write_stdout};
 use crate::cli::RotateArgs;
 use crate::config::Configuration;
 use crate::config::sections::key_rotation::LoadedKeys;
@@ -64,10 +64,11 @@ pub(super) fn describe(keys: &LoadedKeys, now: Timestamp) -> String {
         ),
         (_, None, _) => format!("rotation is at the step `{}`", step.name()),
     };
-    format!(
-        "Keys: {} day(s) old, {state}",
-        keys.age(now).as_secs() / (24 * 3600)
-    )
+    let age = match keys.age(now).as_secs() / (24 * 3600) {
+        0 => "less than a day".into(),
+        days => quantity(days, "day"),
+    };
+    format!("Keys: {age} old, {state}")
 }
 
 /// Fails if the configuration schedules a rotation that it does not allow.

@@ -272,7 +272,7 @@ pub(super) fn add_sudo_hint(
     };
     let warning = format!(
         "299 - \"Gatepass: you can request more permissions: {SUDO_COMMAND}{role_flag}--reason WHY \
-         -- kubectl ... (upgrade the plugin if it has no sudo command)\""
+         -- kubectl ...\""
     );
     response.append(WARNING, warning.try_into().expect("role names are ASCII"));
 }

@@ -236,7 +236,7 @@ fn rotation_survives_a_killed_replica_and_emergency_ends_credentials() {
     let (_, output) = in_survivor(&check);
     assert_contains(
         &output,
-        "Keys: 0 day(s) old, rotation is at the step `overlap` until 20",
+        "Keys: less than a day old, rotation is at the step `overlap` until 20",
     );
     assert!(!metrics().contains("gatepass_key_age_seconds 0\n"));
     for name in ["ca.crt", "ca.key", "marker.key"] {

@@ -116,7 +116,7 @@ fn approval_on_another_replica_resumes_command() {
     let delete = ["delete", "configmap", "stuck"];
     alice.kubectl(&delete).expect_refused(&[
         "Warning: Gatepass: you can request more permissions: kubectl gatepass sudo --reason WHY \
-         --",
+         -- kubectl ...\n",
         "Forbidden",
     ]);
     assert!(

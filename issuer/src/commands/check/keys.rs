@@ -9,6 +9,7 @@ use gatepass_core::timestamp::Timestamp;
 use super::CheckResult::{self, Failed, Warning};
 use crate::ca::keys::secret::dropped::DroppedKeys;
 use crate::ca::keys::secret::{self, KeyLoader as _};
+use crate::commands::quantity;
 use crate::config::expiry::{self, Expiry};
 use crate::config::key_loader::ConfiguredLoader;
 use crate::config::{Configuration, RuntimeConfig};
@@ -56,9 +57,10 @@ pub(crate) fn check_pinned_ca(cluster: &Cluster) -> Option<CheckResult> {
 
     (days < MIN_PINNED_CA_DAYS).then(|| {
         Warning(format!(
-            "serving CA: users pin a CA whose lifetime is only {days} day(s). When it expires or \
+            "serving CA: users pin a CA whose lifetime is only {}. When it expires or \
              gets a new key, kubectl and the break-glass kits that pin it stop working. Use a CA \
-             that lasts for years: see docs/helm-chart.md#use-cert-manager"
+             that lasts for years: see docs/helm-chart.md#use-cert-manager",
+            quantity(days, "day")
         ))
     })
 }
