@@ -560,6 +560,8 @@ fn gateway_forwards_extra_attributes() {
     // The issuer may not impersonate the attribute yet.
     let report = check();
     assert_contains(&report, "FAILED   extra example.com/mail");
+    assert_contains(&report, "with this key (userextras");
+    assert!(!report.contains("Status {"), "{report}");
 
     // The chart adds this rule to the issuer's role.
     let rule = json!({

@@ -287,3 +287,19 @@ fn warns_first_if_every_user_may_read_the_issuers_secrets() {
         .expect("a warning");
     assert!(!before.contains("\nok "), "{output}");
 }
+
+#[test]
+fn quotes_the_api_server_if_impersonation_is_denied() {
+    let world = World::behind_gateway(&DIRS, "denied-impersonation");
+    let account = world.cluster.issue_certificate("unprivileged", &[]);
+    let kubeconfig = world.dir.join("unprivileged.kubeconfig");
+    fs::copy(world.cluster.kubeconfig_for(&account), &kubeconfig).expect("a writable directory");
+    fs::set_permissions(&kubeconfig, fs::Permissions::from_mode(0o600)).expect("our own file");
+
+    let (_, output) = check(world.issuer.dir(), |config| {
+        config["revocation"]["kubeconfig"] = json!(kubeconfig);
+    });
+
+    assert_line(&output, "FAILED   gateway", &["cannot impersonate"]);
+    assert!(!output.contains("Status {"), "{output}");
+}

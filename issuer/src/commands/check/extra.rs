@@ -7,6 +7,7 @@ use gatepass_core::cluster::Cluster;
 use super::{CheckResult, connect};
 use crate::commands::impersonation_probe::{Probe, mapped_extra_keys};
 use crate::config::Configuration;
+use crate::kubernetes::store::error_message;
 
 /// Returns one result per key. Returns no results if impersonation fails even without these
 /// keys, because the gateway check reports that failure.
@@ -26,9 +27,10 @@ pub(super) async fn check(configuration: &Configuration, cluster: &Cluster) -> V
     let check_key = async |key| match Probe::send(&api_server, &[key]).await.result() {
         Ok(()) => CheckResult::Passed(format!("extra {key}: the API server accepts it")),
         Err(error) => CheckResult::Failed(format!(
-            "extra {key}: the API server refuses requests with this key ({error}). The key must \
+            "extra {key}: the API server refuses requests with this key ({}). The key must \
              begin with a valid DNS name, and the issuer's ClusterRole must allow it to \
-             impersonate userextras/{key}: add that resource to the role's rule for userextras"
+             impersonate userextras/{key}: add that resource to the role's rule for userextras",
+            error_message(error)
         )),
     };
     join_all(keys.into_iter().map(check_key)).await

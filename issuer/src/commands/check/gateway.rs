@@ -5,7 +5,6 @@ use super::{connect, is_allowed};
 use crate::commands::impersonation_probe::arrival::{self, Arrival, REMEDY};
 use crate::commands::impersonation_probe::{NAME, Probe, is_limited_to_other_names};
 use crate::config::Configuration;
-use crate::https::error_chain;
 use crate::kubernetes::api_server::{self, ApiServer};
 use crate::kubernetes::store::error_message;
 
@@ -92,7 +91,7 @@ async fn check_permissions(server: &ApiServer, probe: &Probe) -> CheckResult {
         Err(error) => Failed(format!(
             "gateway: an impersonated request to the API server failed ({}). To grant the issuer's \
              service account the required permissions, follow docs/upgrades.md#upgrade-the-issuer",
-            error_chain(error)
+            error_message(error)
         )),
         Ok(()) if matches!(api_server::minor_version(&server.clone().into_client()).await, Ok(36..)) && is_allowed(&own_client, masters_permission).await => Warning(
             "gateway: the issuer's service account may impersonate system:masters. On Kubernetes \
