@@ -35,6 +35,7 @@ use futures_util::future::Either;
 use gatepass_api::{Code, path};
 pub use health::{Health, health_router};
 use problem::Problem;
+pub(crate) use replicas::unreachable_replicas;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tower::{ServiceExt as _, service_fn};

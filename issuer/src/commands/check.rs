@@ -11,6 +11,7 @@ mod open_secrets;
 pub(super) mod pasted;
 mod provider;
 mod proxy;
+mod replicas;
 pub(super) mod required_claims;
 pub(super) mod screen;
 mod verbs;
@@ -112,6 +113,7 @@ pub async fn online(
         providers,
         web_login,
         issuer,
+        replicas,
         api_server,
         verbs,
         binding,
@@ -131,6 +133,7 @@ pub async fn online(
             }
             results
         }),
+        replicas::check(cluster, clock()),
         wait_for(&api_server_name, async {
             match configuration.gateway {
                 Some(_) => gateway::check(configuration).await,
@@ -146,6 +149,7 @@ pub async fn online(
 
     let other_results = issuer
         .into_iter()
+        .chain(replicas)
         .chain(keys::check_pinned_ca(cluster))
         .chain(api_server)
         .chain(verbs)

@@ -15,7 +15,7 @@ use gatepass_api::people::{ActiveSession, Activity};
 use gatepass_core::cluster::Cluster;
 use gatepass_core::timestamp::Timestamp;
 use gatepass_core::token::marker::MacDomain;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use tokio::net::lookup_host;
 use tokio::time::timeout;
 use tower::BoxError;
@@ -64,18 +64,26 @@ pub(super) async fn cluster_activity(
     cluster: &Cluster,
     now: Timestamp,
 ) -> Activity {
-    let auth = cluster.encode_with_mac(MacDomain::ReplicaRequest, &now);
-    let request = || {
-        Request::get(PATH)
-            .header(AUTH_HEADER, &auth)
-            .body(Vec::new())
-    };
+    let request = || activity_request(cluster, now);
     let (mut replicas, missing) = call_all(cluster, request).await;
     replicas.insert(*REPLICA_ID, gateway.activity());
     Activity {
         missing,
         ..merge(replicas.into_values())
     }
+}
+
+/// Calls the replicas as they call each other, and returns an error for each failed address.
+pub(crate) async fn unreachable_replicas(cluster: &Cluster, now: Timestamp) -> Vec<String> {
+    let (_, missing) = call_all::<IgnoredAny>(cluster, || activity_request(cluster, now)).await;
+    missing
+}
+
+fn activity_request(cluster: &Cluster, now: Timestamp) -> axum::http::Result<Request<Vec<u8>>> {
+    let auth = cluster.encode_with_mac(MacDomain::ReplicaRequest, &now);
+    Request::get(PATH)
+        .header(AUTH_HEADER, auth)
+        .body(Vec::new())
 }
 
 /// Sends a request to every address in `listen.replicas`. Returns the responses by replica ID, and

@@ -11,6 +11,7 @@ use std::process::Command;
 
 use fakes::quorum::Quorum;
 use harness::issuer::{IssuerSetup, client_config};
+use harness::net::http::free_port;
 use harness::system::panics::CheckedOutput as _;
 use harness::system::paths::binary;
 use harness::system::process::{until, write_atomically};
@@ -302,4 +303,28 @@ fn quotes_the_api_server_if_impersonation_is_denied() {
 
     assert_line(&output, "FAILED   gateway", &["cannot impersonate"]);
     assert!(!output.contains("Status {"), "{output}");
+}
+
+#[test]
+fn warns_if_renewals_cannot_reach_a_replica() {
+    let world = World::behind_gateway(&DIRS, "replicas");
+    let running = world.issuer.direct_url();
+    let running = running.replace("https://localhost", "127.0.0.1");
+    let stopped = format!("127.0.0.1:{}", free_port());
+    let check_replicas = |replicas: &[&str], requires_renewal: bool| {
+        let (ok, output) = check(world.issuer.dir(), |config| {
+            config["listen"]["replicas"] = json!(replicas);
+            config["gateway"]["streams"] = json!({"requireRenewal": requires_renewal});
+        });
+        assert!(ok, "{output}");
+        output
+    };
+
+    assert_line(&check_replicas(&[&running], true), "ok       replicas", &[]);
+
+    let output = check_replicas(&[&running, &stopped], true);
+    assert_line(&output, "WARNING  replicas", &[&stopped, "shells"]);
+
+    let output = check_replicas(&[&running, &stopped], false);
+    assert!(!output.contains("listen.replicas"), "{output}");
 }
