@@ -5,7 +5,7 @@ use std::error::Error;
 use std::iter::successors;
 use std::time::Duration;
 
-use gatepass_http::connector::proxy_from_environment;
+use gatepass_http::connector::{IDLE_TIMEOUT, proxy_from_environment};
 pub(crate) use gatepass_http::root_cause;
 use gatepass_http::{CONNECT_TIMEOUT, tls};
 
@@ -31,6 +31,7 @@ pub(crate) fn client_builder() -> reqwest::ClientBuilder {
         .connect_timeout(CONNECT_TIMEOUT)
         .timeout(REQUEST_TIMEOUT)
         .pool_max_idle_per_host(1)
+        .pool_idle_timeout(IDLE_TIMEOUT)
         .user_agent(USER_AGENT)
 }
 
@@ -50,4 +51,40 @@ pub(crate) fn error_chain(error: &dyn Error) -> String {
         .map(ToString::to_string)
         .collect::<Vec<_>>()
         .join(": ")
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+    use tokio::net::TcpListener;
+    use tokio::time::timeout;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn closes_an_idle_connection_before_a_server_would() {
+        let _ = tls::provider().install_default();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let client = client_builder()
+            .no_proxy()
+            .https_only(false)
+            .build()
+            .unwrap();
+        let response = tokio::spawn(client.get(url).send());
+
+        let (mut stream, _) = listener.accept().await.unwrap();
+        let (reader, mut writer) = stream.split();
+        let mut lines = BufReader::new(reader).lines();
+        while !lines.next_line().await.unwrap().unwrap().is_empty() {}
+        writer
+            .write_all(b"HTTP/1.1 204 No Content\r\n\r\n")
+            .await
+            .unwrap();
+        assert_eq!(response.await.unwrap().unwrap().status(), 204);
+
+        // Without a setting, the client would keep the connection for 90 seconds.
+        let end = timeout(Duration::from_mins(1), lines.next_line()).await;
+        assert!(matches!(end, Ok(Ok(None))), "{end:?}");
+    }
 }
