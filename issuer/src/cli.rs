@@ -184,11 +184,13 @@ pub struct InitArgs {
     #[arg(long, value_name = "URL")]
     pub url: Option<Url>,
     /// Address and port to listen on for clients. Defaults to 0.0.0.0 and the port of --url, or to
-    /// 127.0.0.1:8443 without --url.
+    /// 127.0.0.1:8443 without --url. If the host of --url is an IPv6 address, `[::]` replaces
+    /// 0.0.0.0.
     #[arg(long, value_name = "ADDRESS")]
     pub listen: Option<SocketAddr>,
     /// Address and port to listen on for the API server's authorization and audit webhooks.
-    /// Defaults to 0.0.0.0:8444, or to 127.0.0.1:8444 without --url.
+    /// Defaults to 0.0.0.0:8444, or to 127.0.0.1:8444 without --url. If the host of --url is an
+    /// IPv6 address, `[::]` replaces 0.0.0.0.
     #[arg(long, value_name = "ADDRESS")]
     pub webhook_listen: Option<SocketAddr>,
     /// An administrator's kubeconfig. `init` uses it once, to install the Revocation CRD and to

@@ -1,8 +1,8 @@
 //! The issuer's URL and listen addresses.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use url::Url;
+use url::{Host, Url};
 
 use crate::cli::InitArgs;
 
@@ -17,9 +17,12 @@ pub(super) struct Addresses {
 
 impl Addresses {
     pub(super) fn new(options: &InitArgs) -> Self {
-        let ip = match options.url {
-            Some(_) => Ipv4Addr::UNSPECIFIED,
-            None => Ipv4Addr::LOCALHOST,
+        // A hostname gets IPv4, because `[::]` fails on a machine without IPv6, and would expose
+        // the webhooks and the metrics on addresses that a firewall may not cover.
+        let ip: IpAddr = match options.url.as_ref().map(Url::host) {
+            Some(Some(Host::Ipv6(_))) => Ipv6Addr::UNSPECIFIED.into(),
+            Some(_) => Ipv4Addr::UNSPECIFIED.into(),
+            None => Ipv4Addr::LOCALHOST.into(),
         };
         let port = options
             .url
@@ -36,15 +39,7 @@ impl Addresses {
             webhooks: options.webhook_listen.unwrap_or((ip, 8444).into()),
             // Metrics need no authentication, so never serve them on more addresses than the issuer
             // itself.
-            health: (
-                if ip.is_loopback() {
-                    ip.into()
-                } else {
-                    listen.ip()
-                },
-                8081,
-            )
-                .into(),
+            health: (if ip.is_loopback() { ip } else { listen.ip() }, 8081).into(),
         }
     }
 

@@ -57,15 +57,15 @@ fn restricts_secret_files_to_owner() {
 #[test]
 fn url_option_sets_addresses_and_setup_command() {
     let dir = tempfile::tempdir().unwrap();
-    for (name, url) in [
-        ("name", "https://gatepass.example.com/"),
-        ("address", "https://[2001:db8::1]:9443"),
+    for (name, url, webhooks) in [
+        ("name", "https://gatepass.example.com/", "0.0.0.0:8444"),
+        ("address", "https://[2001:db8::1]:9443", "[::]:8444"),
     ] {
         let dir = dir.path().join(name);
         let next_steps = run_init(&dir, &["--url", url]).unwrap();
         let config = read_yaml(&dir, "issuer.yaml");
         assert_eq!(config["cluster"]["url"], url.trim_end_matches('/'));
-        assert_eq!(config["webhooks"]["address"], "0.0.0.0:8444");
+        assert_eq!(config["webhooks"]["address"], webhooks);
 
         let cluster = &read_yaml(&dir, "apiserver/authorize.kubeconfig")["clusters"][0]["cluster"];
         let origin = url.trim_end_matches('/').trim_end_matches(":9443");
@@ -100,6 +100,21 @@ fn serves_metrics_on_no_more_addresses_than_clients() {
         "127.0.0.1:8081"
     );
     assert_eq!(health(&["--listen", "0.0.0.0:8443"]), "127.0.0.1:8081");
+}
+
+#[test]
+fn listens_on_ipv6_only_if_the_url_has_an_ipv6_address() {
+    for (url, ip) in [
+        ("https://[2001:db8::1]", "::"),
+        ("https://192.0.2.1", "0.0.0.0"),
+        ("https://gatepass.example.com", "0.0.0.0"),
+    ] {
+        let addresses = Addresses::new(&parse_args(Path::new("d"), &["--url", url]));
+
+        for address in [addresses.listen, addresses.webhooks, addresses.health] {
+            assert_eq!(address.ip().to_string(), ip, "{url}");
+        }
+    }
 }
 
 #[test]
