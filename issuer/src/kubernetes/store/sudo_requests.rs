@@ -2,6 +2,7 @@
 //! server.
 
 use std::future::ready;
+use std::time::Duration;
 
 use futures_util::{Stream, TryStreamExt as _};
 use gatepass_core::cluster::Cluster;
@@ -26,6 +27,8 @@ const REQUESTER_LABEL: &str = "gatepass.dev/asker";
 /// How long a call waits for a change, in seconds. It must be shorter than the connection's read
 /// timeout.
 const WATCH_TIMEOUT: u32 = 3;
+/// How long a call pauses if its watch fails, before its caller reads the request again.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum length of the API server's reason in a refusal, in bytes. An admission webhook or a proxy
 /// can send any text.
 const MAX_REASON_LEN: usize = 1024;
@@ -134,6 +137,23 @@ impl SudoRequests {
 
     /// Returns when any replica changes the request, or after a few seconds.
     pub(crate) async fn wait_for_change(&self, stored: &StoredRequest) -> Result<(), Refusal> {
+        match self.watch_for_change(stored).await {
+            Ok(()) => Ok(()),
+            Err(error) if is_missing(&error) => Err(to_refusal(error)),
+            // With an old etcd, the API server can reject every such watch while reads work. The
+            // caller's next read reports a real outage.
+            Err(error) => {
+                tracing::debug!(
+                    error = error_message(&error),
+                    "failed to watch a sudo request"
+                );
+                tokio::time::sleep(POLL_INTERVAL).await;
+                Ok(())
+            }
+        }
+    }
+
+    async fn watch_for_change(&self, stored: &StoredRequest) -> Result<(), kube::Error> {
         let parameters =
             WatchParams::default().fields(&format!("metadata.name={}", stored.request.id()));
         // Watch from the current state: after a few minutes, the object's own resource version is
@@ -141,11 +161,8 @@ impl SudoRequests {
         let changes = self
             .watches
             .watch(&parameters.timeout(WATCH_TIMEOUT), "0")
-            .await
-            .map_err(to_refusal)?;
-        wait_for_newer_generation(&stored.object, changes)
-            .await
-            .map_err(to_refusal)
+            .await?;
+        wait_for_newer_generation(&stored.object, changes).await
     }
 
     /// Deletes old requests. `now` is the API server's time.

@@ -4,6 +4,7 @@
 mod authn_records;
 mod notifications;
 mod rule_changes;
+mod waiting;
 
 use std::fmt::Display;
 
