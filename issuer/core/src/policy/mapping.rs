@@ -2,6 +2,7 @@
 //! same meaning as in the API server.
 
 mod expression;
+pub mod google;
 mod names;
 mod rule;
 mod source;

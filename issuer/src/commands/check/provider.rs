@@ -7,6 +7,7 @@ use std::error::Error;
 
 use gatepass_api::Flow;
 use gatepass_core::cluster::{BrowserAuth, JwtAuthenticator};
+use gatepass_core::policy::mapping::google;
 use gatepass_core::token::id_token::{Algorithm, KeySetError};
 use gatepass_core::token::idp::{Client, IdentityProvider};
 use gatepass_http::oauth;
@@ -102,7 +103,7 @@ pub(super) async fn check(key: String, authenticator: &JwtAuthenticator) -> Vec<
         authenticator
             .mapping
             .claims()
-            .filter_map(|claim| check_claim(claim, supported_claims))
+            .filter_map(|claim| check_claim(&idp.issuer, claim, supported_claims))
     }));
     results
 }
@@ -197,11 +198,18 @@ pub(super) async fn check_web_login(
 }
 
 /// Reports a claim that is missing from `claims_supported`. Many providers omit custom claims
-/// there, so only a likely typo is a warning.
-fn check_claim(claim: &str, supported_claims: &[&str]) -> Option<CheckResult> {
+/// there, so only a likely typo is a warning, or a claim that Google never sends.
+fn check_claim(issuer: &str, claim: &str, supported_claims: &[&str]) -> Option<CheckResult> {
     if supported_claims.contains(&claim) {
         return None;
     }
+    if google::is_issuer(issuer) && !google::UNLISTED_CLAIMS.contains(&claim) {
+        return Some(Warning(format!(
+            "claim {claim}: {}",
+            google::MISSING_CLAIM_HINT
+        )));
+    }
+
     // Make no suggestion for names of four characters or fewer, because unrelated short names often
     // differ by only two edits. `groups` is always a candidate, because many providers do not list
     // it.

@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 use strsim::osa_distance;
 
 use super::expression::{EvalError, Expression, Variable};
-use super::{Error, NameKind, standard_scope};
+use super::{Error, NameKind, google, standard_scope};
 use crate::encoding::escape::sanitize;
 
 const MAX_NAME_BYTES: usize = 128;
@@ -224,6 +224,13 @@ impl<'a> TokenClaims<'a> {
             .requested_scopes
             .iter()
             .any(|requested| requested == scope.unwrap_or(claim));
+
+        let issuer = self.get("iss").and_then(Value::as_str);
+        let lacks_email_scope = claim == "email" && !is_requested;
+        if issuer.is_some_and(google::is_issuer) && !lacks_email_scope {
+            return google::MISSING_CLAIM_HINT.into();
+        }
+
         if is_requested {
             return "configure the identity provider to include it in ID tokens, or use another \
                     claim in `authentication.jwt[].claimMappings` in the issuer's configuration"

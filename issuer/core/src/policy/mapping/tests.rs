@@ -216,3 +216,15 @@ fn does_not_warn_if_groups_expression_loses_nothing() {
         assert!(identity.warnings().is_empty(), "{identity:?}");
     }
 }
+
+#[test]
+fn advises_no_scope_or_mapper_that_google_lacks() {
+    let claims = json!({"iss": "https://accounts.google.com", "sub": "1"});
+    let scopes = ["profile".to_owned()];
+    let token = TokenClaims::new(claims.as_object().unwrap(), &scopes);
+
+    for claim in ["groups", "roles", "preferred_username"] {
+        assert_eq!(token.missing_claim_hint(claim), google::MISSING_CLAIM_HINT);
+    }
+    assert!(token.missing_claim_hint("email").contains("scope `email`"));
+}

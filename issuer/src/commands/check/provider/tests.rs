@@ -396,3 +396,20 @@ async fn warns_of_missing_device_endpoint_only_if_flow_is_enabled() {
     assert!(enabled.contains(warning), "{enabled}");
     assert!(!disabled.contains("device"), "{disabled}");
 }
+
+#[test]
+fn warns_of_claims_that_google_never_sends() {
+    let check = |claim| check_claim("https://accounts.google.com", claim, &["email", "sub"]);
+
+    for claim in ["groups", "preferred_username"] {
+        let Some(Warning(message)) = check(claim) else {
+            panic!("no warning for {claim}");
+        };
+        assert!(
+            message.ends_with("docs/google-github-and-ldap.md"),
+            "{message}"
+        );
+    }
+    assert!(matches!(check("hd"), Some(Passed(_))));
+    assert!(check("email").is_none());
+}
