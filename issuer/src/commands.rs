@@ -305,3 +305,14 @@ fn write_stdout(text: &[u8]) -> Result<(), CommandError> {
         .and_then(|()| stdout.flush())
         .map_err(io_error("cannot write to standard output"))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn noun_agrees_with_its_number() {
+        let quantities = [0, 1, 2].map(|count| quantity(count, "day"));
+        assert_eq!(quantities, ["0 days", "1 day", "2 days"]);
+    }
+}

@@ -166,7 +166,7 @@ fn check_prints_the_verdict_first_and_the_setup_command_last() {
     };
     assert_eq!(verdict, format!("{config} loads, but has problems"));
     assert!(result.starts_with("FAILED   keyRotation"), "{stdout}");
-    assert!(summary.ends_with(", 1 identity provider"), "{stdout}");
+    assert!(summary.ends_with(", 0 identity providers"), "{stdout}");
     assert_eq!(heading, "Each user runs this once:");
     assert!(command.starts_with("  kubectl gatepass setup "), "{stdout}");
 }
