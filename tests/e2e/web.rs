@@ -3,6 +3,7 @@
 
 mod attacks;
 mod fixture;
+mod pages;
 mod recording;
 
 use std::process::Command;

@@ -26,7 +26,7 @@ pub(super) struct RequestId(pub(super) String);
 pub(super) struct Problem {
     pub(super) code: Code,
     pub(super) detail: String,
-    login_after: Option<Timestamp>,
+    pub(super) login_after: Option<Timestamp>,
     /// What the client may learn about a 5xx error.
     public_cause: Option<String>,
 }

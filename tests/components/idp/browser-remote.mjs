@@ -81,8 +81,8 @@ const actions = {
     for (const [colorScheme, device, width] of [
       ['dark', 'phone', 360],
       ['light', 'phone', 360],
-      ['dark', 'desktop', 1280],
-      ['light', 'desktop', 1280],
+      ['dark', 'desktop', 1200],
+      ['light', 'desktop', 1200],
     ]) {
       await page.emulateMedia({ colorScheme });
       await page.setViewportSize({ width, height: 900 });
@@ -90,6 +90,8 @@ const actions = {
       findings.push(...violations.map(({ id, nodes }) => `${colorScheme} ${device}: ${id} at ${nodes[0].html}`));
       if (await page.evaluate('document.documentElement.scrollWidth > innerWidth'))
         findings.push(`too wide for a ${device}`);
+      if (await page.evaluate('[...document.querySelectorAll("section.table")].some((t) => t.scrollWidth > t.clientWidth)'))
+        findings.push(`a table scrolls on a ${device}`);
       await page.screenshot({ path: `${prefix}-${colorScheme}-${device}.png`, fullPage: true, caret: 'initial' });
     }
     return findings;

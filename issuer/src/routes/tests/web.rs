@@ -221,6 +221,33 @@ async fn refusal_pages_show_a_request_id() {
 }
 
 #[tokio::test]
+async fn unknown_approval_link_gets_advice_for_a_browser() {
+    let issuer = issuer();
+    let mut browser = Browser::log_in(&issuer, "bob").await;
+
+    let page = browser.open("/v1/approve/aaaaaaaa").await;
+
+    assert!(page.contains("ask the requester"), "{page}");
+    assert!(!page.contains("--context"), "{page}");
+}
+
+#[tokio::test]
+async fn revoked_user_learns_who_can_help() {
+    let issuer = issuer();
+    let mut browser = Browser::log_in(&issuer, "bob").await;
+    issuer.revoke(Target::User("idp:bob".into())).await;
+
+    let page = browser.open("/ui/").await;
+
+    for expected in [
+        "<p>Your access was revoked",
+        "your platform team can restore",
+    ] {
+        assert!(page.contains(expected), "{page}");
+    }
+}
+
+#[tokio::test]
 async fn landing_page_shows_context_name() {
     let issuer = TestIssuer::configured(|yaml| yaml.replace("name: \"demo\"", "name: prod (eu)"));
     let page = Browser::new(&issuer).open("/").await;

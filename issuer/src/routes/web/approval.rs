@@ -212,10 +212,20 @@ fn refuse(
     audit_context: &AuditContext,
     refusal: Refusal,
 ) -> EarlyResponse {
-    browser
-        .context
-        .refuse(&browser.app, Event::SudoRefused, audit_context, refusal)
-        .into()
+    let BrowserRequest { app, context, .. } = browser;
+    let is_unknown = matches!(refusal, Refusal::Sudo(Error::NotFound));
+    let problem = context.refuse(app, Event::SudoRefused, audit_context, refusal);
+
+    // The refusal's own advice is for the command line.
+    if is_unknown {
+        return EarlyResponse::new(
+            StatusCode::FORBIDDEN,
+            "Role request not found",
+            "this link does not lead to a role request in this cluster. The link may be \
+             incomplete or too old, so ask the requester to send a new one",
+        );
+    }
+    problem.into()
 }
 
 fn redirect_to_request(id: &str) -> Response {

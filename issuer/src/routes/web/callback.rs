@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use axum::response::{IntoResponse as _, Redirect, Response};
-use gatepass_api::path;
+use gatepass_api::{Code, path};
 use gatepass_core::audit_context::AuditContext;
 use gatepass_core::cluster::BrowserAuth;
 use gatepass_core::encoding::escape::sanitize;
 use gatepass_core::flows::browser_login::BrowserLogin;
 use gatepass_core::refusal::Refusal;
+use gatepass_core::timestamp::Timestamp;
 use gatepass_core::token::csr::VerifiedCsr;
 use gatepass_core::token::id_token::Claims;
 use gatepass_core::token::marker::MacDomain;
@@ -17,9 +18,12 @@ use rcgen::{CertificateParams, KeyPair};
 
 use super::approval;
 use super::browser_request::{BrowserRequest, EarlyResponse};
-use super::login::{LoginGoal, PendingLogin, login_failed, safe_redirect_path, with_next};
+use super::login::{
+    LoginGoal, PendingLogin, access_revoked, login_failed, safe_redirect_path, with_next,
+};
 use crate::gateway::{CredentialSource, cookie};
 use crate::routes::certificates;
+use crate::routes::problem::Problem;
 use crate::telemetry::audit::Event;
 
 /// `GET /v1/callback`.
@@ -85,18 +89,9 @@ async fn redeem_code(
         .map_err(|error| login_failed(error, &next_path))?;
 
     let refuse = |refusal: Refusal, audit_context: &AuditContext| {
-        let retry_hint = refusal.login_after().map(|login_after| {
-            format!(
-                ". You can log in again in {} s",
-                login_after.add_seconds(1).since(browser.now()).as_secs()
-            )
-        });
         let problem = context.refuse(app, Event::CertificateRefused, audit_context, refusal);
         app.metrics.certificate_refused(&problem.code);
-        login_failed(
-            problem.client_message() + &retry_hint.unwrap_or_default(),
-            &next_path,
-        )
+        refusal_page(&problem, &next_path, browser.now())
     };
     let mut audit_context = AuditContext::default();
     let token = context.verify(app, &mut audit_context, |keys, now, audit_context| {
@@ -115,6 +110,23 @@ async fn redeem_code(
     let mut response = Redirect::to(&with_next("/v1/welcome", &next_path)).into_response();
     cookie::set_token(response.headers_mut(), &gateway_token);
     Ok(response)
+}
+
+/// The page for a login that the issuer has refused.
+fn refusal_page(problem: &Problem, next_path: &str, now: Timestamp) -> EarlyResponse {
+    let cause = problem.client_message();
+    if problem.code != Code::Revoked {
+        return login_failed(cause, next_path);
+    }
+
+    let Some(login_after) = problem.login_after else {
+        let advice = "Logging in again will not help, because your account is blocked in this \
+            cluster. Only your platform team can restore your access";
+        return access_revoked(&cause, advice, None);
+    };
+    let seconds = login_after.add_seconds(1).since(now).as_secs();
+    let advice = format!("You can log in again in {seconds} s");
+    access_revoked(&cause, &advice, Some(next_path))
 }
 
 /// Issues the token for the browser's cookie. The token is a certificate whose key is never used,

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Redirect, Response};
+use gatepass_api::gateway::{MESSAGE_PREFIX, REVOKED_MESSAGE};
 use gatepass_api::{Token, path};
 use gatepass_core::flows::credential::GatewayCredential;
 use gatepass_core::token::marker::MacDomain;
@@ -17,7 +18,7 @@ use url::Url;
 use url::form_urlencoded::byte_serialize;
 
 use super::browser_request::{BrowserRequest, EarlyResponse};
-use crate::gateway::{CredentialSource, cookie};
+use crate::gateway::{CredentialSource, Rejection, cookie};
 use crate::oidc::code_flow::{CodeFlow, FlowState};
 use crate::oidc::jwks::supported_scopes;
 use crate::routes::page::Link;
@@ -75,12 +76,7 @@ impl BrowserRequest {
                     None,
                 )?)))
             }
-            Err(refusal) => Err(EarlyResponse::with_links(
-                refusal.status,
-                "Access denied",
-                refusal.message,
-                [link_to_login(current_path)],
-            )),
+            Err(refusal) => Err(rejection_page(&refusal, current_path)),
         }
     }
 
@@ -217,6 +213,33 @@ fn link_to_login(next: &str) -> Link {
         label: "Log in again",
         url: with_next("/v1/login", next),
     }
+}
+
+/// The page for a cookie that the gateway rejects.
+fn rejection_page(rejection: &Rejection, next: &str) -> EarlyResponse {
+    let cause = rejection.message.trim_start_matches(MESSAGE_PREFIX);
+    if cause.starts_with(REVOKED_MESSAGE) {
+        let advice = "If you cannot log in again after a minute, your account is blocked, and \
+            only your platform team can restore your access";
+        return access_revoked(cause, advice, Some(next));
+    }
+    EarlyResponse::with_links(
+        rejection.status,
+        "Access denied",
+        cause,
+        [link_to_login(next)],
+    )
+}
+
+/// The page for a revoked user. `cause` begins with [`REVOKED_MESSAGE`]. The page offers a login
+/// only if there is a `next` page.
+pub(super) fn access_revoked(cause: &str, advice: &str, next: Option<&str>) -> EarlyResponse {
+    EarlyResponse::with_links(
+        StatusCode::FORBIDDEN,
+        "Access revoked",
+        format!("your {}. {advice}", cause.trim_end_matches('.')),
+        next.map(link_to_login),
+    )
 }
 
 pub(super) fn login_failed(message: impl Display, next: &str) -> EarlyResponse {
