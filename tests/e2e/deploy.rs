@@ -6,6 +6,7 @@ mod config_values;
 mod demo;
 mod direct_mode;
 mod eks;
+mod gke;
 pub(crate) mod helm;
 pub(crate) mod manual;
 mod migration;

@@ -2,5 +2,6 @@
 //! node.
 
 pub mod cluster;
+pub mod gke;
 pub mod helm;
 pub mod node;

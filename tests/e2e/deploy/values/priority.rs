@@ -2,10 +2,11 @@
 
 use std::collections::HashSet;
 
-use harness::system::paths::root;
+use harness::system::paths::{helm_versions, root};
+use harness::system::process::combined_output;
 use serde_json::{Value, json};
 
-use super::Rendered;
+use super::{Rendered, run_helm};
 
 const KINDS: [&str; 3] = ["PriorityLevelConfiguration", "FlowSchema", "PriorityClass"];
 
@@ -64,4 +65,34 @@ fn names_differ_between_releases_and_from_the_static_schema() {
         }
     }
     assert_eq!(names.len(), 1 + 4 * 4);
+}
+
+#[test]
+#[ignore = "chart: needs Helm"]
+fn helm_and_argo_cd_create_the_level_before_its_schema() {
+    let rendered = Rendered::new(&json!({"priority": {"enabled": true}}));
+    let level = rendered.get("PriorityLevelConfiguration");
+    let uses_level = |object: &Value| {
+        object["spec"]["priorityLevelConfiguration"]["name"] == level["metadata"]["name"]
+    };
+
+    let mut after_level = rendered.0.iter().skip_while(|object| *object != level);
+    assert!(after_level.any(uses_level));
+    assert_eq!(
+        level["metadata"]["annotations"]["argocd.argoproj.io/sync-wave"],
+        "-1"
+    );
+}
+
+#[test]
+#[ignore = "chart: needs Helm"]
+fn objects_pass_a_strict_lint() {
+    let chart = root().join("deploy/chart");
+    let values = json!({"priority": {"enabled": true}});
+
+    for helm in helm_versions() {
+        let lint = ["lint", "--strict", "--kube-version=1.36.0"];
+        let output = run_helm(&helm, &lint, &chart, &values, &[]);
+        assert!(output.status.success(), "{}", combined_output(&output));
+    }
 }
