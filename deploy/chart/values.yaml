@@ -36,7 +36,7 @@ idp:
   # The OAuth scopes to request. Defaults to the scopes that the username and groups claims require.
   # scopes: [openid]
   # The port in the redirect URI `http://127.0.0.1:PORT/callback`, if the provider requires an exact match. Defaults to any free port.
-  # redirectPort: 8000
+  # redirectPort: 28517
   # Additional parameters for the authorization request.
   # parameters: {prompt: consent}
   # The allowed login flows. Defaults to `[browser]`.
@@ -69,6 +69,10 @@ service:
   # ClientIP keeps each client on one replica, which then closes the user's watches sooner after the user is removed from a group. AWS and
   # Oracle load balancers do not support it.
   # sessionAffinity: ClientIP
+  # PreferDualStack or RequireDualStack asks for both IPv4 and IPv6 in a dual-stack cluster. Defaults to SingleStack.
+  # ipFamilyPolicy: PreferDualStack
+  # The Service's IP families. Kubernetes does not let you change the first one on an existing Service. Defaults to the cluster's.
+  # ipFamilies: [IPv4, IPv6]
   # Annotations for the Service, which configure a cloud's load balancer.
   annotations: {}
   # The CIDRs that may connect to the load balancer. Defaults to all addresses.
@@ -112,6 +116,10 @@ breakGlassService:
   loadBalancerSourceRanges: []
   # The load balancer implementation, such as service.k8s.aws/nlb.
   loadBalancerClass: ""
+  # Like service.ipFamilyPolicy, for this Service.
+  # ipFamilyPolicy: PreferDualStack
+  # Like service.ipFamilies, for this Service.
+  # ipFamilies: [IPv4, IPv6]
   # Annotations for the Service. The load balancer must preserve the client's address.
   annotations: {}
 

@@ -33,6 +33,12 @@ spec:
   selector: {{- include "gatepass.selector" . | nindent 4 }}
   # Preserves the client's address. A node's address may be that of a trusted proxy, from which the issuer requests no certificate.
   externalTrafficPolicy: Local
+  {{- with $service.ipFamilyPolicy }}
+  ipFamilyPolicy: {{ . }}
+  {{- end }}
+  {{- with $service.ipFamilies }}
+  ipFamilies: {{ toJson . }}
+  {{- end }}
   {{- with $service.loadBalancerClass }}
   loadBalancerClass: {{ . | quote }}
   {{- end }}

@@ -2,6 +2,7 @@
 
 mod break_glass;
 mod dependency;
+mod ip_families;
 mod nulls;
 mod priority;
 
@@ -56,9 +57,20 @@ impl Rendered {
             combined_output(&output)
         );
         let text = String::from_utf8(output.stdout).expect("text");
-        Ok(Self(
-            serde_saphyr::from_multiple(&text).expect("YAML without duplicate keys"),
-        ))
+        Ok(Self::parse(&text))
+    }
+
+    /// Parses Helm's output, and replaces each list with its items.
+    fn parse(text: &str) -> Self {
+        let documents: Vec<Value> =
+            serde_saphyr::from_multiple(text).expect("YAML without duplicate keys");
+        let objects = documents
+            .into_iter()
+            .flat_map(|document| match &document["items"] {
+                Value::Array(items) => items.clone(),
+                _ => vec![document],
+            });
+        Self(objects.collect())
     }
 
     pub(super) fn new(values: &Value) -> Self {

@@ -43,7 +43,7 @@ fn render_parent(helm: &Path, line: &str) -> Result<Rendered, String> {
         return Err(combined_output(&output));
     }
     let text = String::from_utf8(output.stdout).expect("text");
-    Ok(Rendered(serde_saphyr::from_multiple(&text).expect("YAML")))
+    Ok(Rendered::parse(&text))
 }
 
 #[test]
