@@ -16,6 +16,7 @@ pub fn enable(command: &Command, args: &[OsString]) {
         command,
         Command::GetCredential(_) | Command::RenewStreams(_)
     ) {
+        gatepass_terminal::enable_without_color();
         return;
     }
 

@@ -318,6 +318,17 @@ fn repeats_kubectl_once_after_a_401() {
 }
 
 #[test]
+fn forbidden_who_names_the_role() {
+    let home = OperatorHome::new();
+    home.write("fail-get", "Error from server (Forbidden): cannot list");
+
+    let run = home.run(&["who"]);
+
+    assert_eq!(run.code, Some(1));
+    assert!(run.stderr.contains("gatepass-revoker"), "{}", run.stderr);
+}
+
+#[test]
 fn reports_missing_kubectl() {
     let home = OperatorHome::new();
     let run = home.run_with(&["revoke", "--user=alice"], "/nonexistent", None);

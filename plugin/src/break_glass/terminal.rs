@@ -88,13 +88,13 @@ impl CeremonyTerminal {
     }
 
     pub fn say(&self, text: &str) {
-        dialog::write(&format!("{text}\n"));
+        dialog::say(text);
     }
 
     /// Prints rows of names and values.
     pub fn print_table(&self, rows: &[(&str, String)]) {
         for (name, value) in rows {
-            self.say(&table::row(name, value));
+            dialog::write(&(table::row(name, value) + "\n"));
         }
     }
 

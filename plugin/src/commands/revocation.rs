@@ -257,9 +257,10 @@ fn confirm(
 
     let result = "The revocation is in effect.";
     let undo = format!("To undo it: kubectl gatepass unrevoke {names}");
-    let text = if Screen::stdout().is_some() {
+    let text = if let Some(screen) = Screen::stdout() {
         lines.push(undo);
-        summary::describe(result, command, targets, &revocations[0], &lines)
+        let summary = summary::describe(result, command, targets, &revocations[0], &lines);
+        screen.wrap_message(&summary)
     } else {
         lines.insert(
             0,

@@ -24,7 +24,7 @@ use gatepass_client::keys::{CredentialKey, sha256_base64url};
 use gatepass_client::os::clock::sleep;
 use gatepass_client::os::platform::Signals;
 use gatepass_client::text::escape::{Escaped, argument};
-use gatepass_terminal::wait;
+use gatepass_terminal::{Screen, wait};
 pub use list::list;
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -192,14 +192,15 @@ fn announce_request(gateway: &Gateway<'_>, request: &SudoRequest) {
         count => format!("{count} approvals"),
     };
 
-    // The flag has its own line, because scripts read the ID from the end of the command, and some
-    // 0.1.0 plugins reject the flag.
+    // A script reads the ID from the end of the command, so in a pipe the flag has its own line.
+    let separator = match Screen::stderr() {
+        Some(_) => " ",
+        None => "\nwith this flag, unless their current context is this cluster:\n  ",
+    };
     gateway.context.prompt(&format!(
         "waiting for {approval_count} from the group {} (up to an hour; Ctrl-C cancels). Send the \
          approvers this command:\
-         \n  kubectl gatepass approve {id}\n\
-         with this flag, unless their current context is this cluster:\
-         \n  --issuer {}{}",
+         \n  kubectl gatepass approve {id}{separator}--issuer {}{}",
         Escaped(request.approvers.join(" or ")),
         argument(issuer.as_str(), "URL"),
         if request.has_page { &link } else { "" },

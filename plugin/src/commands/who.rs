@@ -48,10 +48,14 @@ impl CommandError for WhoError {
     fn hint(&self) -> Option<String> {
         let hint = match self {
             Self::NoGateway => {
-                "select a gateway's context with --context. In direct mode, the issuer's audit log \
-                 shows who got a certificate"
+                "select a gateway's context with --context, and bind its user to the ClusterRole \
+                 gatepass-revoker. In direct mode, the issuer's audit log shows who got a \
+                 certificate"
             }
-            Self::Forbidden => "ask your platform team for that permission",
+            Self::Forbidden => {
+                "ask your platform team for the ClusterRole gatepass-revoker, which also lets you \
+                 revoke access"
+            }
             Self::NoList => "run: kubectl gatepass doctor",
             Self::NoKubectl(error) => error.failure().hint()?,
             Self::KubectlFailed(failure) => failure.hint()?,

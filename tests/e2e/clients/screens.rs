@@ -189,3 +189,52 @@ fn terminal_gets_summaries_that_a_pipe_does_not() {
     assert_contains(&shown(&list), "  user departed  ");
     assert_contains(&shown(&format!("{list} | cat")), r#"{"user":"departed"}"#);
 }
+
+#[test]
+fn messages_fit_a_terminal_and_keep_their_commands_whole() {
+    let world = World::behind_gateway(&DIRS, "wrapped");
+    let alice = world.machine_via_gateway("alice");
+    let admin = world.cluster.admin_kubeconfig();
+    let revoke = format!(
+        "kubectl-gatepass revoke --kubeconfig='{}' --user=nobody",
+        admin.display()
+    );
+
+    for (line, command) in [
+        (revoke.as_str(), "kubectl gatepass unrevoke user-"),
+        (
+            "kubectl-gatepass logout https://localhost:1",
+            "kubectl gatepass logout --all",
+        ),
+        ("kubectl-gatepass get-credential", "kubectl gatepass status"),
+    ] {
+        let output = start(&alice, &format!("stty cols 60; {line}"))
+            .finish()
+            .output;
+
+        let (commands, prose): (Vec<_>, Vec<_>) = output
+            .lines()
+            .partition(|line| line.trim_start().starts_with("kubectl gatepass "));
+        assert_contains(&commands.join("\n"), command);
+        assert!(prose.iter().all(|line| line.len() <= 60), "{output}");
+    }
+}
+
+#[test]
+fn pipes_and_output_formats_get_unwrapped_messages() {
+    let alice = Machine::without_idp(&DIRS.dir("unwrapped"), None, None);
+
+    for line in [
+        "status --context=gone -o json",
+        "logout https://localhost:1",
+    ] {
+        let line = format!("kubectl-gatepass {line}");
+        let shown = |line: &str| start(&alice, line).finish().output;
+        let piped = shown(&format!("stty cols 20; {line} 2>&1 | cat"));
+
+        assert_eq!(piped, shown(&format!("stty cols 500; {line}")));
+        if line.ends_with("json") {
+            assert_eq!(piped, shown(&format!("stty cols 20; {line}")));
+        }
+    }
+}

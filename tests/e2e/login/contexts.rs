@@ -116,7 +116,7 @@ fn who_in_direct_mode_names_the_cause() {
     for flag in ["--context=here", &as_administrator] {
         alice
             .kubectl(&["gatepass", "who", flag])
-            .expect_refused(&["needs the Gatepass gateway"]);
+            .expect_refused(&["needs the Gatepass gateway", "gatepass-revoker"]);
     }
 }
 

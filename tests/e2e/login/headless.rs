@@ -163,7 +163,9 @@ fn paste_works_if_browser_is_idle_or_port_is_taken() {
 
     let _other_program =
         TcpListener::bind(("127.0.0.1", port)).expect("the finished login released the port");
-    finish_by_pasting(start_login(&world, &alice), URL_PROMPT);
+    let mut login = start_login(&world, &alice);
+    login.wait_for(&format!("redirect on 127.0.0.1:{port}"));
+    finish_by_pasting(login, URL_PROMPT);
     assert_eq!(
         alice.opened_urls().len(),
         1,
@@ -171,6 +173,20 @@ fn paste_works_if_browser_is_idle_or_port_is_taken() {
     );
     let without_paste = alice.gatepass(&["login", &world.issuer.url]);
     without_paste.expect_refused(&["cannot listen for the browser's redirect", "redirectPort"]);
+}
+
+#[test]
+fn login_in_a_browser_starts_with_one_line_and_accepts_a_pasted_url() {
+    let world = World::new(&DIRS, "one-line");
+    let alice = world.machine_with("alice", Browser::Idle);
+    alice.configure(|config| config["log"] = json!("warn"));
+
+    let mut login = start_login(&world, &alice);
+    login.wait_for("with your browser\r\n");
+    let url = until("the browser has opened", || alice.opened_urls().pop());
+    login.type_line(&log_in_on_other_device(&alice, &url));
+
+    login.finish().expect_ok();
 }
 
 #[test]

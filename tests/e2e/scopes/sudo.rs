@@ -75,17 +75,7 @@ pub(crate) fn start_approval(approver: &Machine, requester: &mut Terminal) -> Te
     requester.wait_for("Send the approvers this command:");
     requester.wait_for("kubectl gatepass ");
     let command = requester.wait_for("\n");
-    assert_eq!(
-        command.split_whitespace().count(),
-        2,
-        "the line ends with the ID"
-    );
-    requester.wait_for("--issuer ");
-    let issuer = requester.wait_for("\n");
-    let mut approval = start_gatepass(
-        approver,
-        &format!("{} --issuer {}", command.trim(), issuer.trim()),
-    );
+    let mut approval = start_gatepass(approver, command.trim());
     approval.wait_for("Approve? [yes/no]");
     approval
 }
@@ -252,7 +242,14 @@ fn approval_command_is_visible_while_stderr_is_captured() {
     let script = "kubectl gatepass sudo --reason first -- true 2>/dev/null";
 
     let mut requester = Terminal::start(alice.command("sh").args(["-c", script]));
-    answer_prompt(start_approval(&bob, &mut requester), "no");
+    // A script reads the ID from the end of the command.
+    requester.wait_for("kubectl gatepass approve ");
+    let id = requester.wait_for("\n");
+    assert_eq!(id.split_whitespace().count(), 1, "{id}");
+    requester.wait_for(&format!("  --issuer {}", world.issuer.url));
+    let mut approval = start_gatepass(&bob, &format!("approve {}", id.trim()));
+    approval.wait_for("Approve? [yes/no]");
+    answer_prompt(approval, "no");
 
     let screen = requester.finish().output;
     assert!(!screen.contains("denied"), "{screen}");

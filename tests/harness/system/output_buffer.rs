@@ -1,6 +1,7 @@
 //! Collects a running program's output for sequential reading.
 
 use std::io::Read;
+use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 
@@ -54,15 +55,32 @@ impl OutputBuffer {
     }
 
     /// Advances past the earliest occurrence of any of `patterns`. Returns that pattern's index and
-    /// the output before it.
+    /// the output before it. A space in a pattern also matches the break of a wrapped line.
     pub(crate) fn read_until_any(&mut self, patterns: &[&str]) -> Option<(usize, String)> {
         let unread = self.unread();
         let matches = patterns.iter().enumerate();
-        let matches = matches.filter_map(|(index, pattern)| Some((unread.find(pattern)?, index)));
-        let (offset, index) = matches.min()?;
-        self.position += offset + patterns[index].len();
-        Some((index, unread[..offset].to_owned()))
+        let matches = matches.filter_map(|(index, pattern)| {
+            let found = find_wrapped(&unread, pattern)?;
+            Some((found.start, index, found.end))
+        });
+        let (start, index, end) = matches.min()?;
+        self.position += end;
+        Some((index, unread[..start].to_owned()))
     }
+}
+
+fn find_wrapped(text: &str, pattern: &str) -> Option<Range<usize>> {
+    let mut words = pattern.split(' ');
+    let first_word = words.next()?;
+    text.match_indices(first_word).find_map(|(start, _)| {
+        let mut rest = &text[start + first_word.len()..];
+        for word in words.clone() {
+            let next_line = || Some(rest.strip_prefix("\r\n")?.trim_start_matches(' '));
+            let after_space = rest.strip_prefix(' ');
+            rest = after_space.or_else(next_line)?.strip_prefix(word)?;
+        }
+        Some(start..text.len() - rest.len())
+    })
 }
 
 impl Drop for OutputBuffer {

@@ -224,7 +224,9 @@ impl TerminalOutput {
     pub fn expect_refused(self, reason: &str) -> Self {
         let Self { status, output } = &self;
         assert!(!status.success(), "the program succeeded:\n{output}");
-        assert!(output.contains(reason), "expected {reason:?} in:\n{output}");
+        let unwrapped = Vec::from_iter(output.split_whitespace()).join(" ");
+        let has_reason = output.contains(reason) || unwrapped.contains(reason);
+        assert!(has_reason, "expected {reason:?} in:\n{output}");
         self
     }
 }

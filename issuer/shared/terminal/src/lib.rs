@@ -6,6 +6,7 @@
 //!
 //! This crate may depend on no other Gatepass crate than `gatepass-escape`.
 
+mod message;
 mod table;
 pub mod wait;
 mod wrap;
@@ -21,10 +22,17 @@ use terminal_size::{Height, Width, terminal_size_of};
 use unicode_width::UnicodeWidthStr as _;
 
 static IS_ENABLED: AtomicBool = AtomicBool::new(false);
+static ALLOWS_COLOR: AtomicBool = AtomicBool::new(true);
 
 /// Declares that the command's terminal, if it has one, is read by a user.
 pub fn enable() {
     IS_ENABLED.store(true, Ordering::Relaxed);
+}
+
+/// Like [`enable`], for a command whose messages appear among those of another program.
+pub fn enable_without_color() {
+    ALLOWS_COLOR.store(false, Ordering::Relaxed);
+    enable();
 }
 
 /// The palette. It uses the basic colors, which the terminal's theme keeps readable.
@@ -71,9 +79,10 @@ impl Screen {
     fn new(size: Option<(Width, Height)>, choice: ColorChoice) -> Self {
         // A Windows console prints escape sequences as text unless they are turned on.
         let supports_ansi = || anstyle_query::windows::enable_ansi_colors().unwrap_or(true);
+        let wants_color = ALLOWS_COLOR.load(Ordering::Relaxed) && choice != ColorChoice::Never;
         Self {
             columns: size.map_or(0, |(width, _)| width.0.into()),
-            has_color: choice != ColorChoice::Never && supports_ansi(),
+            has_color: wants_color && supports_ansi(),
         }
     }
 

@@ -4,8 +4,8 @@ use crate::{Screen, display_width};
 
 impl Screen {
     /// Wraps each line between words, and indents its continuations by `indent` columns. A long
-    /// word or a span in backticks overflows instead of being split. Do not pass a hint, because
-    /// the user may copy its command.
+    /// word or a span in backticks overflows instead of being split. For text that may contain
+    /// a command, use [`Self::wrap_message`].
     pub fn wrap(self, prose: &str, indent: usize) -> String {
         let lines = prose.split('\n').map(|line| self.wrap_line(line, indent));
         Vec::from_iter(lines).join("\n")

@@ -114,7 +114,7 @@ impl Ui for Terminal {
     fn say(&self, text: &str) {
         // Only errors justify writing over a full-screen program such as k9s.
         if !is_in_raw_mode(io::stderr()) {
-            dialog::write(&format!("{text}\n"));
+            dialog::say(text);
         }
     }
 
@@ -242,7 +242,12 @@ pub fn show_error(text: &str) {
         format!("\x1b7\x1b[m\x1b[999H\x1b[9A{lines}\x1b8")
     } else {
         let screen = Screen::stderr().unwrap_or_default();
-        format!("{}{text}\n", screen.paint(Tone::Failure, MESSAGE_PREFIX))
+        let wrapped = screen.wrap_message(&format!("{MESSAGE_PREFIX}{text}\n"));
+        wrapped.replacen(
+            MESSAGE_PREFIX,
+            &screen.paint(Tone::Failure, MESSAGE_PREFIX),
+            1,
+        )
     };
     let _ = io::stderr().write_all(text.as_bytes());
 }

@@ -12,6 +12,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::future::OptionFuture;
+use gatepass_terminal::Screen;
 use loopback::Loopback;
 pub(super) use loopback::PendingResponse;
 use url::Url;
@@ -25,6 +26,8 @@ use crate::oidc::ErrorKind;
 use crate::session::Tokens;
 
 const REVEAL_INTERVAL: Duration = Duration::from_secs(10);
+/// A login with single sign-on usually finishes within this time, and then needs no instructions.
+const INSTRUCTIONS_DELAY: Duration = Duration::from_secs(5);
 
 /// Opens the provider's login page and exchanges the authorization code for tokens. The browser
 /// then waits for [`show_result`].
@@ -42,7 +45,11 @@ pub(super) async fn get_tokens(
     let (port, listener) = match (Loopback::bind(port).await, port) {
         (Ok(listener), _) => (listener.port(), Some(listener)),
         // The port is in use, perhaps by another user's login. Pasting needs no listener.
-        (Err(_), Some(port)) if can_paste => (port, None),
+        (Err(error), Some(port)) if can_paste => {
+            let error = listen_error(error);
+            ctx.say(&format!("{error}, so you must paste the final URL"));
+            (port, None)
+        }
         (Err(error), _) => return Err(listen_error(error)),
     };
 
@@ -59,8 +66,7 @@ pub(super) async fn get_tokens(
     let mut lines = reads_input.then(|| ctx.ui.lines());
 
     let paste_uri = reads_input.then_some(&redirect_uri);
-    let instructions = instructions(input, &authorization.url, opened, paste_uri);
-    show_url(ctx, &instructions, opened);
+    let delayed_instructions = announce(input, &authorization.url, opened, paste_uri);
     input.stage.set(Stage::AfterPrompt);
     if listener.is_some()
         && let Some(pending) = input.pending
@@ -90,10 +96,18 @@ pub(super) async fn get_tokens(
         }
     };
 
+    let instruct_later = async {
+        if let Some(instructions) = delayed_instructions {
+            tokio::time::sleep(INSTRUCTIONS_DELAY).await;
+            ctx.ui.say(&instructions);
+        }
+        reveal_url_later(ctx).await
+    };
+
     let timed_out = |_| Error::LoginTimeout(timeout.as_secs());
     let response = tokio::select! {
         response = tokio::time::timeout(timeout, response) => response,
-        never = reveal_url_later(ctx) => match never {},
+        never = instruct_later => match never {},
     };
     // Restore the terminal now, so that Ctrl-C works while the provider is slow.
     drop(lines);
@@ -139,21 +153,37 @@ fn launch_for_login(input: &FlowInput<'_>, url: &Url, is_listening: bool) -> Res
     Ok(true)
 }
 
-fn instructions(input: &FlowInput<'_>, url: &Url, opened: bool, paste_uri: Option<&Url>) -> String {
-    let browser = if opened {
-        "your browser. If no page opens, use this URL:"
-    } else {
-        "a browser on any device:"
-    };
-    let mut text = format!("{} with {browser}\n  {url}", input.title());
+/// Asks the user to log in. At a terminal where a browser has opened, that takes one line, and this
+/// returns the instructions to show if the login does not finish soon.
+fn announce(
+    input: &FlowInput<'_>,
+    url: &Url,
+    opened: bool,
+    paste_uri: Option<&Url>,
+) -> Option<String> {
+    const FALLBACK: &str = "If no page opens, use this URL:";
 
+    let ctx = input.context;
+    let title = input.title();
+    let mut steps = format!("\n  {url}");
     if let Some(redirect_uri) = paste_uri {
-        text += &format!(
+        steps += &format!(
             "\n  If the browser's final page does not confirm the login, copy its URL \
              ({redirect_uri}?…), paste it here, and press Enter."
         );
     }
-    text
+
+    if !opened {
+        ctx.prompt(&format!("{title} with a browser on any device:{steps}"));
+        return None;
+    }
+    if Screen::stderr().is_none() {
+        ctx.say(&format!("{title} with your browser. {FALLBACK}{steps}"));
+        return None;
+    }
+
+    ctx.say(&format!("{title} with your browser"));
+    Some(format!("  {FALLBACK}{steps}"))
 }
 
 /// Shows a message with a login URL. The user depends on it only if no browser has opened the page.
@@ -178,9 +208,10 @@ pub(super) async fn reveal_url_later(ctx: &AuthContext<'_>) -> Infallible {
 pub(super) fn open(context: &AuthContext<'_>, args: &LoginOptions, url: &Url) -> bool {
     let command = args.browser_command.as_ref().map(std::slice::from_ref);
     let command = command.or(context.settings.file.browser_command.as_deref());
+    let report = |problem: String| context.say(&problem);
 
     opens_browser(context, args)
-        && launch::open(command, context.settings.browser.as_deref(), url)
+        && launch::open(command, context.settings.browser.as_deref(), url, report)
             .inspect_err(|error| tracing::debug!(%error, "cannot open a browser"))
             .is_ok()
 }

@@ -19,9 +19,20 @@ pub const RELAY_VARIABLE: &str = "KUBECTL_GATEPASS_RELAYS_STDERR";
 /// it, because it describes what the user agrees to, such as a changed CA.
 static UNSEEN: Mutex<String> = Mutex::new(String::new());
 
-/// Escapes `text` and writes it to stderr.
+/// Escapes a message, wraps it at a terminal, and writes it to stderr with a final line break.
+pub fn say(text: &str) {
+    let screen = Screen::stderr().unwrap_or_default();
+    write_escaped(&(screen.wrap_message(&escape::message(text)) + "\n"));
+}
+
+/// Escapes `text` and writes it to stderr without wrapping it: for text that has its own layout,
+/// and for a question, whose words a script may wait for.
 pub fn write(text: &str) {
-    let text = paint_warnings(&escape::message(text));
+    write_escaped(&escape::message(text));
+}
+
+fn write_escaped(text: &str) {
+    let text = paint_warnings(text);
     // A closed stderr must not abort a login or a ceremony.
     let _ = io::stderr().write_all(text.as_bytes());
 

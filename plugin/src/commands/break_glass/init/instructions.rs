@@ -2,9 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use gatepass_break_glass::kit::{Kit, KitAlgorithm, Server};
+use gatepass_break_glass::kit::{Kit, Server};
 use gatepass_client::config::trusted_issuers::TrustedIssuer;
 use gatepass_client::text::escape::{self, Escaped, argument};
+use gatepass_terminal::Screen;
 
 use crate::break_glass::hints::{ADD_KIT, BIND_GROUP, OPT_IN, trust_kit_ca};
 use crate::break_glass::kits::file_name;
@@ -16,20 +17,16 @@ pub(super) fn next_steps(kit: &Kit, is_for_gateway: bool, files: &[(PathBuf, Str
         .iter()
         .map(|(path, _)| format!("       {}", escape::path(path)))
         .collect();
+    let reachability = Screen::stderr().unwrap_or_default().wrap(
+        "     Holders must be able to reach their share file and its key while your identity \
+         provider is down.",
+        5,
+    );
     let mut steps = vec![format!(
         "give each holder only their own share file, then delete it from this machine:\n\
-         {}\n     Holders must be able to reach their share file and its key while your identity \
-         provider is down.",
+         {}\n{reachability}",
         share_paths.join("\n")
     )];
-
-    if kit.algorithm() == KitAlgorithm::EcdsaP384 {
-        steps.push(
-            "make sure that all replicas, holders and requesters have Gatepass 0.5.0 or later. An \
-             older issuer does not start with this kit"
-                .into(),
-        );
-    }
 
     let issuer = kit.server().and_then(|server| server.issuer.as_ref());
     let add_kit = match issuer {

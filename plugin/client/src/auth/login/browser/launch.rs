@@ -6,18 +6,22 @@ use std::time::Duration;
 
 use url::Url;
 
+use crate::error::with_hint;
 use crate::os::platform::launch_browser;
+use crate::text::escape::Escaped;
 
 /// A browser that has not failed within this time is assumed to have opened the page. The `open`
 /// crate waits equally long for the desktop's launchers.
 const LAUNCH_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Opens an https URL with the configured program. If none is configured, tries the commands in
-/// `BROWSER`, then the default browser. The URL is never passed through a shell.
+/// `BROWSER`, then the default browser. The URL is never passed through a shell. `report`
+/// receives a message if the browser that the user chose does not start.
 pub(super) fn open(
     configured: Option<&[String]>,
     browser_env: Option<&str>,
     url: &Url,
+    report: impl Fn(String),
 ) -> io::Result<()> {
     if url.scheme() != "https" {
         return Err(io::Error::new(
@@ -25,17 +29,33 @@ pub(super) fn open(
             "the login URL must use https",
         ));
     }
-    match configured {
-        Some([program, arguments @ ..]) => {
-            launch_browser(program, arguments, url.as_str(), LAUNCH_TIMEOUT)
-        }
-        _ if browser_env
-            .is_some_and(|commands| try_commands(commands, url.as_str(), LAUNCH_TIMEOUT)) =>
-        {
-            Ok(())
-        }
-        _ => open::that_detached(url.as_str()),
+
+    if let Some([program, arguments @ ..]) = configured {
+        return launch_browser(program, arguments, url.as_str(), LAUNCH_TIMEOUT)
+            .inspect_err(|error| report(describe_failure(program, error)));
     }
+
+    if let Some(commands) = browser_env {
+        if try_commands(commands, url.as_str(), LAUNCH_TIMEOUT) {
+            return Ok(());
+        }
+        report(format!(
+            "cannot start the browser in BROWSER ({}), so the default browser is tried",
+            Escaped(commands)
+        ));
+    }
+    open::that_detached(url.as_str())
+}
+
+fn describe_failure(program: &str, error: &io::Error) -> String {
+    const HINT: &str = "to pass arguments, set `browserCommand: [PROGRAM, ARGUMENT]` in \
+        ~/.config/gatepass/config.yaml, with a comma before each argument";
+
+    let may_include_arguments = error.kind() == io::ErrorKind::NotFound && program.contains(' ');
+    with_hint(
+        format!("cannot start the browser `{}`: {error}", Escaped(program)),
+        may_include_arguments.then(|| HINT.into()),
+    )
 }
 
 /// Tries the commands in `BROWSER` until one works.
@@ -80,7 +100,7 @@ mod tests {
             "file:///etc/passwd",
             "javascript:alert(1)",
         ] {
-            let error = open(Some(&command), None, &Url::parse(url).unwrap()).unwrap_err();
+            let error = open(Some(&command), None, &Url::parse(url).unwrap(), drop).unwrap_err();
             assert_eq!(error.kind(), io::ErrorKind::InvalidInput, "{url}");
         }
     }
