@@ -12,7 +12,6 @@ use gatepass_client::text::hints::SETUP_HINT;
 
 use crate::break_glass::error::BreakGlassError;
 use crate::break_glass::health::{KitHealth, Readiness, Severity, check_offline};
-use crate::break_glass::probe::PROBE_TIMEOUT;
 use crate::break_glass::route::Obstacle;
 use crate::kubernetes::target::Resolver;
 use selection::Selection;
@@ -29,7 +28,7 @@ pub async fn check_online(resolver: Resolver<'_>) -> Result<Vec<KitHealth>, Brea
     for health in &mut reports {
         let Ok(kit) = &health.kit else { continue };
         let kit_arg = argument(&health.path.to_string_lossy(), "KIT");
-        let targets = KitTargets::probe(kit, &kit_arg, &selection, PROBE_TIMEOUT).await;
+        let targets = KitTargets::probe(kit, &kit_arg, &selection).await;
 
         let accepting = targets.all.iter().filter(|target| target.accepts());
         health.readiness = Readiness {

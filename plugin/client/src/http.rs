@@ -77,6 +77,15 @@ impl HttpError {
         certificate_error(self).is_some_and(is_untrusted)
     }
 
+    /// Whether the request timed out, perhaps during its DNS lookup.
+    pub fn is_timeout(&self) -> bool {
+        match self {
+            Self::Request(error) => error.is_timeout(),
+            Self::Connection(connector::Error::Timeout | connector::Error::ConnectTimeout) => true,
+            _ => false,
+        }
+    }
+
     /// Whether a [`Connector`] failed before the end of the TLS handshake, so that nothing was sent.
     pub fn was_not_sent(&self) -> bool {
         match self {
@@ -355,6 +364,8 @@ mod tests {
     use reqwest::dns::{Name, Resolve, Resolving};
 
     use super::*;
+    use crate::config::settings::IssuerUrl;
+    use crate::issuer::IssuerError;
     use crate::testing::fake_issuer::{NO_RESPONSE, fake_server, fake_server_with_key};
 
     /// Returns the error of a GET request to a server that handles its first connection with
@@ -450,6 +461,17 @@ mod tests {
                 Ok(Box::new(iter::once("127.0.0.1:0".parse().unwrap())) as _)
             })
         }
+    }
+
+    #[test]
+    fn hint_for_a_timeout_names_dns() {
+        let hint = |error: connector::Error| {
+            let url = IssuerUrl::parse("https://gatepass.example.com").unwrap();
+            IssuerError::Unreachable(url, error.into()).hint().unwrap()
+        };
+
+        assert!(hint(connector::Error::ConnectTimeout).contains("DNS"));
+        assert!(!hint(connector::Error::TooLarge).contains("DNS"));
     }
 
     #[tokio::test]

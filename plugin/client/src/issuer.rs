@@ -104,6 +104,11 @@ impl IssuerError {
                 "{}\n  if your network may inspect TLS, run: kubectl gatepass doctor",
                 hints::SETUP_HINT
             ),
+            Self::Unreachable(_, source) if source.is_timeout() => {
+                "check the URL, your network, VPN and proxy variables, then try again. A slow DNS \
+                 server, or one that ignores IPv6 (AAAA) queries, can also cause this"
+                    .into()
+            }
             Self::Unreachable(..) => {
                 "check the URL, your network, VPN and proxy variables, then try again".into()
             }

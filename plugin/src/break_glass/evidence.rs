@@ -3,7 +3,6 @@
 //! not depend on either request.
 
 use std::future::ready;
-use std::time::Duration;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use gatepass_api::{Code, Problem, path};
@@ -17,6 +16,7 @@ use serde_json::{Value, json};
 
 use super::hints::BIND_GROUP;
 use super::permissions;
+use super::probe::PROBE_TIMEOUT;
 use super::route::{Obstacle, ProbedRoute};
 
 const RULES_REVIEW_PATH: &str = "/apis/authorization.k8s.io/v1/selfsubjectrulesreviews";
@@ -26,12 +26,6 @@ const ACCESS_REVIEW_PATH: &str = "/apis/authorization.k8s.io/v1/selfsubjectacces
 const WEBHOOKS_PATH: &str = "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations\
     ?resourceVersion=0&fieldSelector=metadata.name%3D-";
 const MAX_CONCURRENT_REVIEWS: usize = 8;
-
-/// The session is already usable, but the user is waiting for the prompt. In direct mode, an
-/// access review takes six seconds while the issuer hangs.
-const TIMEOUT: Duration = Duration::from_secs(10);
-/// The timeout for a server that did not respond to its probe.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The log event of a grant, and the certificate and key (both PEM) to send it with.
 pub struct Evidence<'a> {
@@ -118,6 +112,8 @@ impl Evidence<'_> {
                 Err(RequestError::Unreachable(error)) if error.was_not_sent() => {
                     return Err(error.into());
                 }
+                // The server did not respond to its probe either, so a third request is pointless.
+                Err(error @ RequestError::Timeout) if route.time.is_none() => return Err(error),
                 Err(error) => return connection.check_without_review(error).await,
             }
         }
@@ -127,20 +123,13 @@ impl Evidence<'_> {
     fn connect(&self, route: &ProbedRoute) -> Result<Connection, RequestError> {
         let identity = Some((self.certificate, self.key));
         let client = route.endpoint.client(identity)?;
-
-        let timeout = if route.time.is_some() {
-            TIMEOUT
-        } else {
-            RETRY_TIMEOUT
-        };
-        Ok(Connection { client, timeout })
+        Ok(Connection { client })
     }
 }
 
 /// A client that presents the session's certificate by one route.
 struct Connection {
     client: Connector,
-    timeout: Duration,
 }
 
 impl Connection {
@@ -191,7 +180,7 @@ impl Connection {
     }
 
     async fn send(&self, request: RequestBuilder, body: &[u8]) -> Result<Value, RequestError> {
-        let response = tokio::time::timeout(self.timeout, self.client.send(request, body))
+        let response = tokio::time::timeout(PROBE_TIMEOUT, self.client.send(request, body))
             .await
             .map_err(|_| RequestError::Timeout)?
             .map_err(HttpError::from)?;
@@ -214,5 +203,34 @@ impl Connection {
             }
         };
         Err(RequestError::Refused { status, message })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::slice;
+    use std::time::Duration;
+
+    use futures_util::FutureExt as _;
+    use gatepass_client::testing::fake_issuer::{NO_RESPONSE, fake_server, time_out_requests};
+
+    use super::*;
+    use crate::kubernetes::endpoint::Endpoint;
+
+    #[tokio::test]
+    async fn request_outlasts_two_silent_name_servers() {
+        let server = fake_server(vec![NO_RESPONSE]);
+        let endpoint = Endpoint::new(&server.url, Some(&server.ca));
+        let client = endpoint.client(None).unwrap();
+        let connection = Connection { client };
+
+        let mut request = pin!(connection.send(Request::get("/"), &[]));
+        tokio::select! {
+            result = &mut request => panic!("the request has ended early: {result:?}"),
+            () = time_out_requests(slice::from_ref(&server), Duration::from_millis(10_100)) => {}
+        }
+
+        assert!(request.now_or_never().is_none());
     }
 }

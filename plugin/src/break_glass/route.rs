@@ -9,8 +9,6 @@
 //! and that the group is bound to a role with rules. It starts no login, so the binding is "not
 //! checked" if the user is logged out or may not read bindings.
 
-use std::time::Duration;
-
 use gatepass_break_glass::kit::{Kit, pinned_ca};
 use gatepass_client::config::settings::{Settings, read_pem};
 use gatepass_client::config::trusted_issuers::TrustedIssuersFile;
@@ -62,10 +60,9 @@ impl ProbedRoute {
         issuer: Option<&str>,
         kit: &Kit,
         kit_arg: &str,
-        timeout: Duration,
     ) -> Self {
         let has_issuer_url = issuer.is_some_and(|issuer| endpoint.is_for(issuer));
-        let response = match probe::probe(endpoint, timeout).await {
+        let response = match probe::probe(endpoint, PROBE_TIMEOUT).await {
             Ok(response) => response,
             Err(error) => {
                 let is_gateway = has_issuer_url || kit.payload().fleet;

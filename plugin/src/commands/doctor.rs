@@ -107,10 +107,12 @@ impl CheckResult {
     }
 }
 
-/// Timeout for one check or one kubectl invocation.
+/// Timeout for a check that needs no network, or that can end without a verdict.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout for a check whose verdict depends on a server's response. It includes the DNS lookup.
+const NETWORK_TIMEOUT: Duration = gatepass_http::CONNECT_TIMEOUT;
 
-const NETWORK_HINT: &str = "check your network, VPN and proxy variables";
+const NETWORK_HINT: &str = "check your network, VPN, DNS and proxy variables";
 
 /// The limit for concurrent checks that run kubectl or open several connections. Each needs a few
 /// files, and a hundred kubectl processes would starve each other until they time out.

@@ -3,10 +3,11 @@
 //!
 //! A cluster rejects one if its keys were rotated, or if the local clock stood still during sleep.
 //!
-//! For each cluster and profile, the plugin probes at most every ten seconds, and renews at most
-//! once a minute. It probes only for client-go, and cannot recognize a repeated call behind a
-//! wrapper that does not `exec` it. A failed renewal leaves the cached credential in place, unless
-//! the session is revoked or only a login can help.
+//! For each cluster and profile, the plugin probes at most every ten seconds, or a minute after a
+//! timeout, and renews at most once a minute. It probes only for client-go, never during shell
+//! completion, and cannot recognize a repeated call behind a wrapper that does not `exec` it. A
+//! failed renewal leaves the cached credential in place, unless the session is revoked or only a
+//! login can help.
 
 mod probe;
 
@@ -26,6 +27,7 @@ use gatepass_client::os::files::open_regular;
 use gatepass_client::os::memory_dir::fallback_for;
 use gatepass_client::os::paths::create_private_dir;
 use gatepass_client::os::runtime::block_on;
+use gatepass_client::os::terminal::is_completing;
 
 use super::invocation::Invocation;
 use crate::scoped::ancestor;
@@ -44,7 +46,7 @@ pub fn replace_if_rejected(
     let may_be_rejected =
         invocation.info.is_client_go && is_from_login(&cached) && caller.is_some_and(has_received);
     let cached = invocation.select(cached)?;
-    if !may_be_rejected || !ctx.attempts().claim_probe() {
+    if !may_be_rejected || is_completing() || !ctx.attempts().claim_probe() {
         return Ok(cached);
     }
 

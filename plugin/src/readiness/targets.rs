@@ -2,7 +2,7 @@
 //! cluster also by its own server and CA. `open` needs access to each cluster by any route, and a
 //! drill needs the server that the kit was made for to accept it by the route that kubectl takes.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use gatepass_break_glass::issuers::Issuers;
 use gatepass_break_glass::kit::{Kit, Server, pinned_ca};
@@ -40,13 +40,8 @@ pub struct KitTarget<'a> {
 }
 
 impl<'a> KitTargets<'a> {
-    /// Probes all routes in parallel. `timeout` limits how long one route holds up the others.
-    pub async fn probe(
-        kit: &'a Kit,
-        kit_arg: &'a str,
-        selection: &'a Selection,
-        timeout: Duration,
-    ) -> Self {
+    /// Probes all routes in parallel.
+    pub async fn probe(kit: &'a Kit, kit_arg: &'a str, selection: &'a Selection) -> Self {
         let candidates = match kit.server() {
             Some(server) => Candidate::for_cluster(server, selection),
             None => selection.contexts.iter().map(Candidate::from).collect(),
@@ -55,7 +50,7 @@ impl<'a> KitTargets<'a> {
             let target = KitTarget {
                 name: candidate.name,
                 context: candidate.context,
-                route: candidate.probe(kit, kit_arg, timeout).await,
+                route: candidate.probe(kit, kit_arg).await,
                 is_required: kit.payload().fleet,
             };
             (target, Instant::now())
@@ -256,12 +251,7 @@ impl<'a> Candidate<'a> {
         matches!((&self.endpoint, &other.endpoint), (Ok(own), Ok(other)) if own.is_same_route(other))
     }
 
-    async fn probe(
-        &self,
-        kit: &Kit,
-        kit_arg: &str,
-        timeout: Duration,
-    ) -> Result<ProbedRoute, Obstacle> {
+    async fn probe(&self, kit: &Kit, kit_arg: &str) -> Result<ProbedRoute, Obstacle> {
         let endpoint = self.endpoint.as_ref().map_err(Clone::clone)?;
         let issuer = self.context.and_then(selection::issuer_of);
         let is_fleet = kit.payload().fleet;
@@ -271,7 +261,7 @@ impl<'a> Candidate<'a> {
                 .map_err(|error| Obstacle::new(error.to_string(), SETUP_HINT))?;
         }
 
-        let route = ProbedRoute::probe(endpoint, issuer, kit, kit_arg, timeout).await;
+        let route = ProbedRoute::probe(endpoint, issuer, kit, kit_arg).await;
         let is_api_server = self
             .context
             .is_some_and(|context| bypasses_gateway(context, &route));

@@ -57,6 +57,17 @@ fn ask_carol_and_bob(requester: &Participant, quorum: &Quorum, args: &[&str]) {
 }
 
 #[test]
+fn next_steps_fit_the_terminal_and_name_no_earlier_release() {
+    let world = World::behind_gateway(&DIRS, "next-steps");
+    let (_, quorum) = set_up(&world, false);
+
+    let (_, steps) = quorum.output.split_once("Next steps:").expect("a list");
+    let mut prose = steps.lines().filter(|line| !line.starts_with("       "));
+    assert!(prose.all(|line| line.len() <= 100), "{steps}");
+    assert!(!steps.contains("0.5.0"), "{steps}");
+}
+
+#[test]
 fn two_remote_holders_give_access_in_four_pastes() {
     for (name, is_fleet) in [("cluster", false), ("fleet", true)] {
         let world = World::behind_gateway(&DIRS, name);

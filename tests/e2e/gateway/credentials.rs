@@ -84,6 +84,23 @@ fn piped_manifest_issues_no_certificate() {
 }
 
 #[test]
+fn shell_completion_does_not_wait_for_a_probe() {
+    let world = World::behind_gateway(&DIRS, "completion");
+    let alice = world.machine_via_gateway("alice");
+    alice.whoami();
+
+    // The plugin recognizes completion by an argument of one of its ancestors.
+    let manifest = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "piped"}});
+    let script = format!("echo '{manifest}' | kubectl apply -f -; true");
+    for (argument, sends_probe) in [("__complete", false), ("other", true)] {
+        let output = alice.run(alice.command("sh").args(["-c", &script, argument]));
+
+        let has_probed = output.stderr.contains("whether the cluster rejects");
+        assert_eq!(has_probed, sends_probe, "{output:?}");
+    }
+}
+
+#[test]
 fn rejected_command_of_revoked_session_starts_no_login() {
     let world = World::behind_gateway(&DIRS, "revoked-session");
     let alice = world.machine_via_gateway("alice");

@@ -87,6 +87,9 @@ struct Attempt {
     recovery: Option<OffsetDateTime>,
     /// When a process last asked the cluster whether it rejects the credential.
     probe: Option<OffsetDateTime>,
+    /// When such a probe last timed out.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    probe_timeout: Option<OffsetDateTime>,
     /// What has become of the session's groups, by issuer URL. A login or logout clears it.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     groups: BTreeMap<String, GroupState>,
@@ -330,7 +333,14 @@ impl Attempts {
 
     /// Whether this process may ask the cluster if it rejects the credential.
     pub fn claim_probe(&self) -> bool {
-        self.claim(Duration::seconds(10), |attempt| &mut attempt.probe)
+        let last_timeout = self.last().probe_timeout;
+        !last_timeout.is_some_and(|at| self.is_within(Duration::MINUTE, at))
+            && self.claim(Duration::seconds(10), |attempt| &mut attempt.probe)
+    }
+
+    /// Pauses the probes for a minute, so that a silent cluster does not delay every command.
+    pub fn record_probe_timeout(&self) {
+        self.update(|attempt| attempt.probe_timeout = Some(self.now));
     }
 
     /// Whether this process may try to replace a rejected credential.

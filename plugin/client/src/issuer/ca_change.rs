@@ -25,11 +25,15 @@ fn has_successor(pinned: &str, published: &str) -> bool {
     let blocks = [pinned, published].map(|bundle| pem::parse_many(bundle).unwrap_or_default());
     let [pinned, mut untrusted] = blocks.each_ref().map(|blocks| parse_cas(blocks));
 
-    // The intermediates below a pinned CA are trusted already.
+    // The intermediates below a pinned CA are trusted already. A self-signed CA is not, even if a
+    // cross certificate has its key, because the issuer need not send that certificate.
+    let is_self_signed = |ca: &X509Certificate<'_>| ca.verify_signature(None).is_ok();
     let mut signers = pinned.clone();
     while let Some(signer) = signers.pop() {
         let key = Some(signer.public_key());
-        signers.extend(untrusted.extract_if(.., |ca| ca.verify_signature(key).is_ok()));
+        signers.extend(untrusted.extract_if(.., |ca| {
+            ca.verify_signature(key).is_ok() && !is_self_signed(ca)
+        }));
     }
 
     untrusted
@@ -140,6 +144,18 @@ mod tests {
             &root.pem(),
             &format!("{chain}{of_another_root}")
         ));
+    }
+
+    #[test]
+    fn cross_certificate_does_not_hide_a_new_ca() {
+        let [old, new] = [2020, 2025].map(|year| ca(year, None));
+        let cross = CertificateParams::default()
+            .signed_by(new.key(), &old)
+            .unwrap();
+        let published = [old.pem(), new.pem(), cross.pem()].concat();
+
+        assert!(has_successor(&old.pem(), &published));
+        assert!(!has_successor(&(old.pem() + &new.pem()), &published));
     }
 
     #[tokio::test]

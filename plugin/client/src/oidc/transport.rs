@@ -99,5 +99,8 @@ pub(super) fn unreachable_error(idp: &PinnedIdp, error: &HttpError) -> OidcError
              provider's CA to the issuer's configuration (chart value idp.ca)",
         );
     }
+    if error.is_timeout() {
+        problem.push_str(", which a slow DNS server can also cause");
+    }
     OidcError::new(idp, ErrorKind::Outage, problem)
 }

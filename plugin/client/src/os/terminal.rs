@@ -215,7 +215,7 @@ impl Ui for DeferredUi {
 
 /// Whether the plugin was started for shell completion. The shell then runs kubectl, Helm or
 /// another program built with Cobra with the argument `__complete` or `__completeNoDesc`.
-pub(crate) fn is_completing() -> bool {
+pub fn is_completing() -> bool {
     let mut args = process_ancestry()
         .into_iter()
         .flat_map(|(_, command_line)| command_line);

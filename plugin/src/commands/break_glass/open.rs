@@ -30,17 +30,12 @@ use crate::break_glass::error::BreakGlassError;
 use crate::break_glass::evidence::Evidence;
 use crate::break_glass::files::check_writable;
 use crate::break_glass::kits::KitStore;
-use crate::break_glass::probe::PROBE_TIMEOUT;
 use crate::break_glass::route::ProbedRoute;
 use crate::break_glass::session::{EmergencySession, EmergencySessionError, EmergencySessionStore};
 use crate::break_glass::shares;
 use crate::cli::break_glass::{CeremonyArgs, DrillArgs, OpenArgs};
 use crate::readiness::selection::Selection;
 use crate::readiness::targets::KitTargets;
-
-/// How long `open` waits for the gateways of a fleet before the ceremony. The certificate also
-/// lists those that do not respond.
-const FLEET_PROBE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
 
 /// Requests a certificate from a quorum and opens an emergency session with it.
 pub(super) fn open(
@@ -58,12 +53,7 @@ pub(super) fn open(
         return Err(BreakGlassError::Usage("--for must be between 10m and 1h".into()).into());
     }
 
-    let timeout = if kit.payload().fleet {
-        FLEET_PROBE_TIMEOUT
-    } else {
-        PROBE_TIMEOUT
-    };
-    let (targets, offset) = probe(&kit, &kit_arg, &selection, timeout, ctx)?;
+    let (targets, offset) = probe(&kit, &kit_arg, &selection, ctx)?;
     let issuers = targets.issuers()?;
     outcomes::print_probes(&targets, ctx);
     outcomes::suggest_other_kits(&targets, ctx);
@@ -215,7 +205,7 @@ pub(super) fn drill(
     create_private_dir(&ctx.paths.break_glass_dir())?;
     check_writable(&ctx.paths.break_glass_dir())?;
 
-    let (targets, offset) = probe(&kit, &kit_arg, &selection, PROBE_TIMEOUT, ctx)?;
+    let (targets, offset) = probe(&kit, &kit_arg, &selection, ctx)?;
     let proposal = Proposal {
         requester: &requester,
         kind: RequestKind::Drill {},
@@ -245,10 +235,9 @@ fn probe<'a>(
     kit: &'a Kit,
     kit_arg: &'a str,
     selection: &'a Selection,
-    timeout: std::time::Duration,
     ctx: &BreakGlassContext<'_>,
 ) -> Result<(KitTargets<'a>, Duration), Error> {
-    let mut targets = block_on(KitTargets::probe(kit, kit_arg, selection, timeout))?;
+    let mut targets = block_on(KitTargets::probe(kit, kit_arg, selection))?;
     if targets.all.iter().all(|target| target.route.is_err()) {
         outcomes::print_probes(&targets, ctx);
         let message = "none of the selected contexts can use a fleet kit; see above";

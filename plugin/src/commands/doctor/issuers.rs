@@ -19,7 +19,9 @@ use gatepass_client::text::hints::{INSPECTION_HINT, SETUP_HINT, login_command};
 use time::Duration;
 
 use super::unused::UnusedIssuers;
-use super::{CHECK_TIMEOUT, CheckResult, CheckStatus, NETWORK_HINT, sessions_by_profile};
+use super::{
+    CHECK_TIMEOUT, CheckResult, CheckStatus, NETWORK_HINT, NETWORK_TIMEOUT, sessions_by_profile,
+};
 use crate::break_glass::suggestion::{is_outage, while_issuer_is_down};
 use crate::kubernetes::context::Contexts;
 use crate::parallel::for_each_cluster;
@@ -125,7 +127,7 @@ async fn note_announced_ca(
 ) -> CheckResult {
     let trust = settings.trust(trusted.certificate_authority.as_deref());
     let probe = ca_change::is_announced(&trusted.url, route, trust);
-    if tokio::time::timeout(CHECK_TIMEOUT, Box::pin(probe)).await != Ok(true) {
+    if tokio::time::timeout(NETWORK_TIMEOUT, Box::pin(probe)).await != Ok(true) {
         return result;
     }
 
@@ -342,12 +344,12 @@ async fn run_probe(
     probe: impl Future<Output = Result<CheckResult, Error>>,
     suggest: impl FnOnce() -> Option<String>,
 ) -> CheckResult {
-    let (message, hint) = match tokio::time::timeout(CHECK_TIMEOUT, Box::pin(probe)).await {
+    let (message, hint) = match tokio::time::timeout(NETWORK_TIMEOUT, Box::pin(probe)).await {
         Ok(Ok(line)) => return line,
         Ok(Err(error)) if is_outage(&error) => (error.to_string(), error.hint()),
         Ok(Err(error)) => return CheckResult::error(check, &error),
         Err(_) => {
-            let seconds = CHECK_TIMEOUT.as_secs();
+            let seconds = NETWORK_TIMEOUT.as_secs();
             let message = format!("{server} did not respond within {seconds} s");
             (message, Some(NETWORK_HINT.into()))
         }
@@ -394,6 +396,18 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn probe_outlasts_two_silent_name_servers() {
+        let probe = async {
+            tokio::time::sleep(std::time::Duration::from_secs(11)).await;
+            Ok(CheckResult::ok("issuer", "reachable"))
+        };
+
+        let result = run_probe("issuer", "https://a", probe, || None).await;
+
+        assert_eq!(result.state, CheckStatus::Ok);
+    }
 
     #[tokio::test]
     async fn names_the_network_if_another_server_responds() {

@@ -13,7 +13,7 @@ use gatepass_client::text::hints::SETUP_HINT;
 use gatepass_terminal::wait::wait_for;
 use serde_json::Value;
 
-use super::{CHECK_TIMEOUT, CheckResult, CheckStatus, MAX_HEAVY_CHECKS};
+use super::{CHECK_TIMEOUT, CheckResult, CheckStatus, MAX_HEAVY_CHECKS, NETWORK_TIMEOUT};
 use crate::break_glass::session::EmergencySession;
 use crate::cli::ConnectionArgs;
 use crate::kubernetes::context::Contexts;
@@ -304,13 +304,18 @@ fn suggest_repair(
 }
 
 async fn whoami(connection: &ConnectionArgs) -> Result<Vec<u8>, KubectlError> {
-    let output = kubectl::query(connection, &["auth", "whoami", "-o", "json"], CHECK_TIMEOUT).await;
+    let output = kubectl::query(
+        connection,
+        &["auth", "whoami", "-o", "json"],
+        NETWORK_TIMEOUT,
+    )
+    .await;
     match output {
         // If the server rejects every request, kubectl reports that the SelfSubjectReview API is
         // not enabled. A request for `/api` returns the real error.
         Err(error) if error.failure() == Failure::UnknownResource => {
             let api_output =
-                kubectl::query(connection, &["get", "--raw=/api"], CHECK_TIMEOUT).await;
+                kubectl::query(connection, &["get", "--raw=/api"], NETWORK_TIMEOUT).await;
             api_output.and(Err(error))
         }
         output => output,

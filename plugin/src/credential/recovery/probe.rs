@@ -12,8 +12,9 @@ use tokio::time::timeout;
 
 use crate::kubernetes::endpoint::Endpoint;
 
-/// kubectl waits for the probe, which is usually needless.
-pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
+/// kubectl waits for the probe, which is usually needless. A silent name server or a dead address
+/// can use up most of this time.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Whether the server responds to a request for `/api` with a 401. A failure is no rejection.
 pub(super) async fn is_rejected(
@@ -30,7 +31,10 @@ pub(super) async fn is_rejected(
         request_published_api(ctx, credential).await
     };
 
-    let status = timeout(TIMEOUT, request).await.ok().flatten();
+    let status = timeout(TIMEOUT, request).await.unwrap_or_else(|_| {
+        ctx.attempts().record_probe_timeout();
+        None
+    });
     tracing::debug!(
         ?status,
         "checked whether the cluster rejects the credential"

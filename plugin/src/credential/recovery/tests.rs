@@ -1,4 +1,7 @@
+use std::pin::pin;
+
 use data_encoding::BASE64;
+use futures_util::FutureExt as _;
 use gatepass_api::{CertificateResponse, Token};
 use gatepass_client::auth::certificate::credential_id;
 use gatepass_client::config::settings::Environment;
@@ -224,6 +227,28 @@ async fn probe_gives_up_on_silent_server() {
         is_rejected = probe::is_rejected(&ctx, &invocation.info, &cached) => assert!(!is_rejected),
         () = deadline => panic!("the probe outlasts its timeout"),
     }
+
+    let may_probe_after = |seconds| {
+        let clock = &FixedClock(SystemClock.now() + Duration::seconds(seconds));
+        AuthContext { clock, ..ctx }.attempts().claim_probe()
+    };
+    assert!(!may_probe_after(20));
+    assert!(may_probe_after(61));
+}
+
+#[tokio::test]
+async fn probe_outlasts_a_silent_name_server() {
+    let client = Client::new(&[NO_RESPONSE.0]);
+    let (ctx, invocation, cached) = (client.home.context(), client.invocation(), client.cached());
+    let lookup_time = std::time::Duration::from_millis(5100);
+
+    let mut probe = pin!(probe::is_rejected(&ctx, &invocation.info, &cached));
+    tokio::select! {
+        _ = &mut probe => panic!("the probe has ended early"),
+        () = time_out_requests(std::slice::from_ref(&client.cluster), lookup_time) => {}
+    }
+
+    assert!(probe.now_or_never().is_none());
 }
 
 #[test]
