@@ -15,6 +15,8 @@ use harness::system::clock::Clock;
 use harness::system::test_dirs::TestDirs;
 use serde_json::Value;
 
+use crate::assertions::unwrap_lines;
+
 static DIRS: TestDirs = TestDirs::new("prompts");
 
 /// Closes the stdin of a waiting process, asserts that it fails, and returns its stderr.
@@ -413,7 +415,7 @@ fn aborted_init_leaves_no_files() {
     // The output must warn holders not to keep their shares in storage that depends on single
     // sign-on.
     assert!(
-        init_output.contains("while your identity provider is down"),
+        unwrap_lines(&init_output).contains("while your identity provider is down"),
         "{init_output}"
     );
 

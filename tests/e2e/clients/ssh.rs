@@ -19,6 +19,7 @@ use harness::world::World;
 use serde_json::{Value, json};
 use x509_parser::pem::parse_x509_pem;
 
+use crate::assertions::unwrap_lines;
 use crate::gateway::renewal::{allow_watches, require_renewal};
 
 static DIRS: TestDirs = TestDirs::new("ssh");
@@ -248,7 +249,7 @@ fn kubectl_on_a_host_works_without_a_login() {
         result.output
     );
     assert!(
-        result.output.contains(
+        unwrap_lines(&result.output).contains(
             "certificates issued to alice@bastion.example.com(bastion): 1 in cluster works;"
         ),
         "{}",
@@ -292,7 +293,8 @@ fn denied_cluster_stays_denied_until_asked_again() {
     let result = connect(&[], "no");
     let denial = "you have not allowed this host to use the cluster of";
     assert!(
-        result.output.contains(denial) && result.output.contains("kubectl gatepass ssh --ask"),
+        unwrap_lines(&result.output).contains(denial)
+            && result.output.contains("kubectl gatepass ssh --ask"),
         "{}",
         result.output
     );

@@ -24,7 +24,7 @@ use harness::system::test_dirs::TestDirs;
 use serde_json::Value;
 
 use super::manual::block_with;
-use crate::assertions::assert_contains;
+use crate::assertions::{assert_contains, unwrap_lines};
 
 const PAGE: &str = "docs/direct-mode.md";
 const CA_PAGE: &str = "docs/api-server-cas.md";
@@ -291,7 +291,7 @@ fn assert_break_glass_gives_access(alice: &UserHost<'_>) {
         kubectl gatepass break-glass close"
     );
     let output = alice.run_block(&emergency, None).expect_ok().output;
-    assert_contains(&output, "as break-glass:alice");
+    assert_contains(&unwrap_lines(&output), "as break-glass:alice");
 }
 
 #[test]
@@ -376,7 +376,7 @@ fn documented_steps_work_from_install_to_removal() {
     // Alice loses access, and Bob keeps it.
     walkthrough.run_section("docs/revocation.md", "Offboard a user");
     let denial = walkthrough.alice.run_block("kubectl get pods", None);
-    assert_contains(&denial.output, "laptop stolen, ticket 4711");
+    assert_contains(&unwrap_lines(&denial.output), "laptop stolen, ticket 4711");
     let get_pods = "kubectl --kubeconfig prod.kubeconfig get pods";
     walkthrough.bob.run_block(get_pods, None).expect_ok();
 

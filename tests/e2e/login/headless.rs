@@ -15,6 +15,8 @@ use harness::system::test_dirs::TestDirs;
 use harness::world::World;
 use serde_json::{Value, json};
 
+use crate::assertions::unwrap_lines;
+
 static DIRS: TestDirs = TestDirs::new("headless");
 /// The text that precedes the login page's URL.
 const URL_PROMPT: &str = "with a browser on any device:";
@@ -421,7 +423,7 @@ fn device_flow_reports_timeout_or_invalid_scope() {
         "authentication.jwt[].clients[].scopes",
     ] {
         assert!(
-            refused.output.contains(expected),
+            unwrap_lines(&refused.output).contains(expected),
             "{expected}: {}",
             refused.output
         );

@@ -8,6 +8,8 @@ use harness::system::test_dirs::TestDirs;
 use harness::world::World;
 use serde_json::json;
 
+use crate::assertions::unwrap_lines;
+
 static DIRS: TestDirs = TestDirs::new("renewal");
 const HOUR: i64 = 3600;
 
@@ -80,7 +82,7 @@ fn explains_groups_lost_at_refresh() {
 
         for expected in [1, 0] {
             let kubectl = Terminal::start(alice.command("kubectl").args(["auth", "whoami"]));
-            let screen = kubectl.finish().expect_ok().output;
+            let screen = unwrap_lines(&kubectl.finish().expect_ok().output);
             assert_eq!(screen.matches(reason).count(), expected, "{screen}");
         }
 

@@ -326,7 +326,11 @@ fn api_server_kit_is_ready_only_if_that_server_accepts_it() {
     let alice = quorum.participant("alice");
     assert_eq!(quorum.kit().payload().cluster, "issuer-outage");
     for step in ["#trust-a-ca", "to `breakGlass`", ".kit --kubeconfig"] {
-        assert!(quorum.output.contains(step), "{step}: {}", quorum.output);
+        assert!(
+            unwrap_lines(&quorum.output).contains(step),
+            "{step}: {}",
+            quorum.output
+        );
     }
 
     // The gateway alone gives access, but does not cover an outage of the issuer.
@@ -532,7 +536,7 @@ fn messages_lead_through_replacing_a_kit_for_the_next_serving_ca() {
         url = world.issuer.url
     );
     let new = Quorum::create_by_holder(alice, old.participants, &Vec::from_iter(init.split(' ')));
-    assert_contains(&new.output, "Keep a copy");
+    assert_contains(&unwrap_lines(&new.output), "Keep a copy");
 
     world
         .issuer
