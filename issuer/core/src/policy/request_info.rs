@@ -105,13 +105,31 @@ impl<'a> RequestInfo<'a> {
             .is_some_and(|resource| groups.contains(&resource.group))
     }
 
-    /// Whether this is a get or a list of Secrets.
+    /// Whether this is a get or a list of Secrets, or may become one at a proxy that normalizes
+    /// paths.
     pub fn reads_secrets(&self) -> bool {
-        self.resource.as_ref().is_some_and(|resource| {
+        let is_read_as_sent = self.resource.as_ref().is_some_and(|resource| {
             resource.resource == "secrets"
                 && resource.group.is_empty()
                 && matches!(resource.verb, "get" | "list")
-        })
+        });
+
+        is_read_as_sent
+            || matches!(self.method, "GET" | "HEAD")
+                && self
+                    .path
+                    .split(['/', '\\'])
+                    .any(|segment| segment == "secrets")
+                && !self.has_normal_path()
+    }
+
+    /// Whether normalizing the path leaves its segments as they are. Proxies merge slashes and
+    /// resolve dot segments, and some take a backslash for a slash.
+    fn has_normal_path(&self) -> bool {
+        let is_dot_segment = |segment| matches!(segment, "." | "..");
+        !self.path.contains("//")
+            && !self.path.contains('\\')
+            && !self.path.split('/').any(is_dot_segment)
     }
 
     /// Whether this is a write that the API server is certain not to store. A client must not be
@@ -389,6 +407,31 @@ mod tests {
             "POST /api/v1/namespaces/a/secrets",
         ];
         for request in [reads, others].concat() {
+            let is_read = parse(request, |info| info.reads_secrets());
+            assert_eq!(is_read, reads.contains(&request), "{request}");
+        }
+    }
+
+    #[test]
+    fn recognizes_reads_of_secrets_that_a_proxy_may_normalize() {
+        let reads = [
+            "GET /api//v1/namespaces/a/secrets/b",
+            "GET /api/v1/namespaces/a//secrets",
+            "GET /api/v1/./secrets",
+            "GET /api/v1/namespaces/a/pods/../secrets/b",
+            "GET /version/%2e%2e/api/v1/%73ecrets",
+            "GET /api/%2Fv1/secrets",
+            r"GET /api/v1\secrets",
+            "HEAD /api//v1/secrets",
+        ];
+        let others = [
+            "GET //version",
+            "GET /api//v1/namespaces",
+            "GET /api/v1/./configmaps/my-secrets",
+            "GET /api/v1/namespaces/secrets/configmaps/",
+            "POST /api//v1/namespaces/a/secrets",
+        ];
+        for request in [&reads[..], &others].concat() {
             let is_read = parse(request, |info| info.reads_secrets());
             assert_eq!(is_read, reads.contains(&request), "{request}");
         }
