@@ -139,7 +139,7 @@ impl ChangeLog {
             gateway_request: Some(GatewayDetails::Revocation { revocation }),
         });
         let records: Vec<_> = records.collect();
-        recorder.audit.record_all_best_effort(&records);
+        recorder.audit.record_revocation_changes(&records);
     }
 }
 

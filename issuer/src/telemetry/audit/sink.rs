@@ -17,7 +17,8 @@ use super::{Audited, Event, Line, LogRateLimiter, Record, Unavailable};
 
 /// The maximum number of queue entries. When the queue is full, certificate requests are rejected,
 /// which bounds memory use.
-const QUEUE_CAPACITY: usize = 1024 + MAX_GATEWAY_REFUSALS + MAX_SECRET_READS;
+const QUEUE_CAPACITY: usize =
+    1024 + MAX_GATEWAY_REFUSALS + MAX_SECRET_READS + MAX_REVOCATION_CHANGES;
 /// How many queued records may be best-effort. As many are reserved for the records of
 /// certificates and `sudo`, so that a flood of best-effort records cannot block logins.
 const MAX_BEST_EFFORT: usize = 512;
@@ -25,6 +26,8 @@ const MAX_BEST_EFFORT: usize = 512;
 const MAX_GATEWAY_REFUSALS: usize = 256;
 /// So do reads of Secrets, of which Helm makes many.
 const MAX_SECRET_READS: usize = 512;
+/// So do changes to the revocations, of which a bulk block makes many.
+const MAX_REVOCATION_CHANGES: usize = 1024;
 /// The maximum number of queue entries per write.
 const MAX_BATCH_SIZE: usize = 256;
 /// Each write has only a few reads of Secrets, so that they do not delay a login if the log is slow.
@@ -63,11 +66,31 @@ struct QueueEntry {
     _permit: Option<OwnedSemaphorePermit>,
 }
 
+/// A share of the queue whose dropped records count as lost.
+#[derive(Debug)]
+struct Share {
+    slots: Arc<Semaphore>,
+    capacity: usize,
+    /// Whether a record was dropped since this share was last empty.
+    is_dropping: AtomicBool,
+}
+
+impl Share {
+    fn new(capacity: usize) -> Self {
+        Self {
+            slots: Arc::new(Semaphore::new(capacity)),
+            capacity,
+            is_dropping: AtomicBool::new(false),
+        }
+    }
+}
+
 /// A handle to the audit log's writer thread.
 #[derive(Clone, Debug)]
 pub struct AuditLog {
     queue: Arc<SyncSender<QueueEntry>>,
-    best_effort_slots: Arc<Semaphore>,
+    best_effort: Arc<Share>,
+    revocation_changes: Arc<Share>,
     gateway_refusal_slots: Arc<Semaphore>,
     secret_read_slots: Arc<Semaphore>,
     /// The dropped reads of Secrets that no record has reported yet.
@@ -82,8 +105,6 @@ pub struct AuditLog {
     pub lost: Counter,
     /// Counts the reads of Secrets that did not fit in the queue.
     pub dropped_reads: Counter,
-    /// Whether a best-effort record was dropped since their part of the queue was last empty.
-    is_dropping: Arc<AtomicBool>,
 }
 
 impl AuditLog {
@@ -102,7 +123,8 @@ impl AuditLog {
         Ok((
             Self {
                 queue: Arc::new(queue),
-                best_effort_slots: Arc::new(Semaphore::new(MAX_BEST_EFFORT)),
+                best_effort: Arc::new(Share::new(MAX_BEST_EFFORT)),
+                revocation_changes: Arc::new(Share::new(MAX_REVOCATION_CHANGES)),
                 gateway_refusal_slots: Arc::new(Semaphore::new(MAX_GATEWAY_REFUSALS)),
                 secret_read_slots: Arc::new(Semaphore::new(MAX_SECRET_READS)),
                 unreported_reads: Arc::default(),
@@ -111,7 +133,6 @@ impl AuditLog {
                 rate_limiter: Arc::default(),
                 lost,
                 dropped_reads: Counter::default(),
-                is_dropping: Arc::default(),
             },
             writer,
         ))
@@ -137,19 +158,23 @@ impl AuditLog {
     /// Queues a record without waiting, or drops it if too many are queued. Used for rejections,
     /// logouts and gateway requests, which must keep working when the disk is full.
     pub fn record_best_effort(&self, record: &Record<'_>) {
-        self.record_all_best_effort(std::slice::from_ref(record));
+        self.queue_or_drop(&self.best_effort, std::slice::from_ref(record));
     }
 
     /// Like [`Self::record_best_effort`]. The records share one place in the queue, so that a large
-    /// number of them neither overflows it nor displaces other records.
-    pub fn record_all_best_effort(&self, records: &[Record<'_>]) {
-        if self.best_effort_slots.available_permits() == MAX_BEST_EFFORT {
-            self.is_dropping.store(false, Ordering::Relaxed);
+    /// number of them does not overflow it.
+    pub fn record_revocation_changes(&self, records: &[Record<'_>]) {
+        self.queue_or_drop(&self.revocation_changes, records);
+    }
+
+    fn queue_or_drop(&self, share: &Share, records: &[Record<'_>]) {
+        if share.slots.available_permits() == share.capacity {
+            share.is_dropping.store(false, Ordering::Relaxed);
         }
 
-        if self.try_queue(&self.best_effort_slots, records).is_err() {
+        if self.try_queue(&share.slots, records).is_err() {
             self.lost.inc_by(records.len() as u64);
-            if !self.is_dropping.swap(true, Ordering::Relaxed) {
+            if !share.is_dropping.swap(true, Ordering::Relaxed) {
                 tracing::warn!(
                     "an audit record was dropped: the queue is full; check that audit.file is not \
                      on a slow or blocked device. gatepass_audit_records_lost_total counts this \

@@ -142,7 +142,7 @@ async fn warns_once_for_each_episode_of_dropped_records() {
     let audit_context = AuditContext::default();
 
     for episode in 1..=2 {
-        let all_slots = log.best_effort_slots.acquire_many(MAX_BEST_EFFORT as u32);
+        let all_slots = log.best_effort.slots.acquire_many(MAX_BEST_EFFORT as u32);
         let full_queue = all_slots.await.unwrap();
         for _ in 0..3 {
             log.record_best_effort(&record_with_id("dropped", &audit_context));
@@ -227,12 +227,12 @@ async fn dropped_records_leave_a_gap_in_the_sequence() {
     write_record(&log, "first").await.unwrap();
 
     let _full = [
-        &log.best_effort_slots,
+        &log.revocation_changes.slots,
         &log.secret_read_slots,
         &log.gateway_refusal_slots,
     ]
     .map(occupy);
-    log.record_all_best_effort(&[record(), record()]);
+    log.record_revocation_changes(&[record(), record()]);
     log.record_secret_read(|_| record());
     // The caller repeats this one, so it is not lost.
     log.record_gateway_refusal(&record()).unwrap_err();
@@ -261,7 +261,7 @@ async fn writes_a_batch_that_is_larger_than_the_queue() {
     let audit_context = AuditContext::default();
     let batch = (0..2 * QUEUE_CAPACITY).map(|_| record_with_id("", &audit_context));
 
-    log.record_all_best_effort(&batch.collect::<Vec<_>>());
+    log.record_revocation_changes(&batch.collect::<Vec<_>>());
 
     let expected: Vec<u64> = (1..).take(2 * QUEUE_CAPACITY + 1).collect();
     assert_eq!(written_sequence(&log, &sink).await, expected);
@@ -311,6 +311,31 @@ async fn secret_reads_displace_no_other_record() {
         );
     }
     assert_eq!(log.lost.get(), 0);
+}
+
+#[tokio::test]
+async fn bulk_block_displaces_no_other_record_and_warns_once() {
+    let warnings = CapturedLog::start();
+    let (log, _writer) = AuditLog::start(StuckSink).unwrap();
+    let audit_context = AuditContext::default();
+    let record = || record_with_id("", &audit_context);
+
+    for _ in 0..MAX_REVOCATION_CHANGES + 500 {
+        log.record_revocation_changes(&[record()]);
+    }
+    assert_eq!(log.lost.get(), 500);
+
+    for _ in 0..MAX_BEST_EFFORT {
+        log.record_best_effort(&record());
+        assert!(
+            log.record(&record()).now_or_never().is_none(),
+            "the record should be queued"
+        );
+    }
+    assert_eq!(log.lost.get(), 500);
+
+    log.record_revocation_changes(&[record()]);
+    assert_eq!(warnings.text().matches("record was dropped").count(), 1);
 }
 
 #[test]
