@@ -34,15 +34,15 @@ pub(crate) type MemoryUse = fn() -> Option<f64>;
 
 /// The requests or connections to close in one sweep.
 pub(crate) struct Shedding<T> {
-    /// The longest stalled come first.
     pub(crate) stalled: Vec<T>,
     pub(crate) tolerated_stall: Duration,
 }
 
 /// Chooses among `stalls`, each of which has its duration. Calls `memory_use` only if so many have
-/// stalled that its result matters.
+/// stalled that its result matters. Those that `is_shed_last` selects are spared before any other.
 pub(crate) fn choose<T>(
     stalls: impl IntoIterator<Item = (Duration, T)>,
+    is_shed_last: impl Fn(&T) -> bool,
     memory_use: MemoryUse,
 ) -> Option<Shedding<T>> {
     let mut stalls: Vec<_> = stalls
@@ -70,7 +70,7 @@ pub(crate) fn choose<T>(
         "closing stalled requests or connections, because this replica is near its memory limit; \
          if this recurs, raise the limit or add replicas"
     );
-    stalls.sort_by_key(|(stall, _)| Reverse(*stall));
+    stalls.sort_by_key(|(stall, stalled)| (is_shed_last(stalled), Reverse(*stall)));
     let longest = stalls.into_iter().take(count);
     Some(Shedding {
         stalled: longest.map(|(_, stalled)| stalled).collect(),
@@ -113,7 +113,7 @@ mod tests {
         let stalls = seconds
             .into_iter()
             .map(|stall| (Duration::from_secs(stall), stall));
-        choose(stalls, memory_use).map_or(Vec::new(), |shedding| shedding.stalled)
+        choose(stalls, |_| false, memory_use).map_or(Vec::new(), |shedding| shedding.stalled)
     }
 
     #[test]

@@ -175,6 +175,17 @@ impl OpenRequest {
             self.audit(Event::StreamOpened, GatewayDetails::Opened { stream });
         }
 
+        let is_shell = matches!(
+            self.target(),
+            Some(Target::Shell(_) | Target::IndirectShell)
+        );
+        if is_shell
+            && status == StatusCode::SWITCHING_PROTOCOLS
+            && !is_websocket(response.headers())
+        {
+            self.registration.mark_spdy_shell();
+        }
+
         let is_exec =
             matches!(self.target(), Some(Target::Shell(shell)) if shell.command.is_some());
         if is_exec && is_websocket(response.headers()) {

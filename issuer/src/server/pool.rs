@@ -115,7 +115,8 @@ impl Pool {
     pub(super) async fn shed_unauthenticated(&self, memory_use: MemoryUse) {
         loop {
             sleep(SHEDDING_INTERVAL).await;
-            if let Some(shedding) = memory::choose(self.anonymous_connections(), memory_use) {
+            let connections = self.anonymous_connections();
+            if let Some(shedding) = memory::choose(connections, |_| false, memory_use) {
                 shedding.stalled.iter().for_each(ConnectionHandle::reset);
             }
         }
