@@ -9,6 +9,7 @@ use gatepass_core::timestamp::Timestamp;
 
 use crate::clock::Clock;
 use crate::config::active::SharedConfig;
+use crate::detached::DetachedTasks;
 use crate::kubernetes::store::{RevocationRecorder, Store};
 use crate::notifications::{Notifier, Outbox};
 use crate::telemetry::activity::ActivityTracker;
@@ -23,6 +24,8 @@ pub struct App {
     pub revocations: Arc<RevocationCache>,
     /// Stores revocations and sudo requests in the cluster.
     pub store: Arc<Store>,
+    /// The logouts whose revocations are being written.
+    pub(crate) logouts: DetachedTasks,
     pub audit: AuditLog,
     /// The store records changes to the revocations for as long as this exists.
     _revocation_recorder: Arc<RevocationRecorder>,
@@ -56,6 +59,7 @@ impl App {
             config,
             revocations,
             store,
+            logouts: DetachedTasks::new(),
             audit,
             _revocation_recorder: recorder,
             findings: Arc::new(FindingReporter::new(Arc::clone(&metrics))),

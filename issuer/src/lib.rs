@@ -19,6 +19,7 @@
 //! | [`kubernetes`], [`oidc`] | clients for the API server and for identity providers |
 //! | [`server`] | listeners, TLS, connection limits and graceful shutdown |
 //! | `memory` | chooses what to shed near the memory limit |
+//! | `detached` | runs work that outlives its request |
 //! | [`workers`] | the threads that serve client connections |
 //! | [`telemetry`] | audit log, metrics, findings and recent activity |
 //! | `https`, `sync`, [`clock`] | the outbound HTTPS client; locking; the only place that reads the time |
@@ -31,6 +32,7 @@ pub mod cli;
 pub mod clock;
 pub mod commands;
 pub mod config;
+mod detached;
 pub mod gateway;
 mod https;
 pub mod key_rotation;

@@ -281,6 +281,7 @@ impl Replica {
             role: ListenerRole::Public,
             ..limits
         };
+        let logouts = app.logouts.clone();
         let router = routes::router(app, self.gateway.clone());
         let tls = Some(targets.tls);
         let mut unfinished = server::serve(
@@ -296,6 +297,7 @@ impl Replica {
             gateway.close_shells(unfinished.closed()).await;
         }
         drop(unfinished);
+        logouts.shut_down(deadline).await;
 
         // Even if a client has used up the timeout, the webhooks must ask for their retries.
         let deadline = deadline.max(Instant::now() + WEBHOOK_SHUTDOWN_TIME);

@@ -10,6 +10,7 @@ mod claim;
 mod failure;
 #[cfg(test)]
 pub(crate) mod fake;
+mod hedge;
 mod lookalikes;
 mod mirror;
 mod object;
@@ -71,7 +72,7 @@ pub struct Store {
     connections: Box<dyn Connections>,
     /// The client for `Revocation` objects, with [`SLOW_CALL_TIMEOUT`].
     resource: ResourceClient,
-    /// The same with [`READ_TIMEOUT`].
+    /// The same with [`READ_TIMEOUT`], on the watch's connections.
     quick: ResourceClient,
     pub(crate) sudo_requests: SudoRequests,
     revocations: Arc<RevocationCache>,

@@ -15,6 +15,7 @@ use gatepass_core::timestamp::Timestamp;
 
 use super::problem::Problem;
 use super::request_context::RequestContext;
+use super::sudo::Deadline;
 use crate::app::App;
 use crate::ca::signer::SignedCertificate;
 use crate::kubernetes::store::Sighting;
@@ -196,8 +197,8 @@ async fn load_role_request(
         return Ok(None);
     };
 
-    let stored = app.store.sudo_requests.get(id, cluster).await?;
-    Ok(Some(stored.request))
+    let stored = app.store.sudo_requests.get(id, cluster);
+    Ok(Some(Deadline::start().read(stored).await?.request))
 }
 
 fn count_missing_claim(app: &App, decision: &Result<ApprovedCertificate, Refusal>) {

@@ -76,6 +76,23 @@ impl RequestContext {
         }
     }
 
+    /// Returns a copy that can only audit the request, for work that outlives it. The copy does not
+    /// hold the request's [`Connection`], which would keep its place in the connection limit.
+    pub(super) fn detach(&self) -> Self {
+        let (mut head, ()) = Request::new(()).into_parts();
+        if let Some(remote) = self.head.extensions.get::<RemoteAddr>() {
+            head.extensions.insert(*remote);
+        }
+
+        Self {
+            body: Vec::new(),
+            config: Arc::clone(&self.config),
+            id: self.id.clone(),
+            remote: self.remote.clone(),
+            head,
+        }
+    }
+
     /// Calls `verify` with the identity providers' signing keys. If no cached key verifies the
     /// token, refreshes the keys and retries once, because the provider may have rotated them.
     pub(super) async fn verify<T>(

@@ -16,6 +16,7 @@ use gatepass_core::policy::sudo::{Error, RoleRequest};
 use gatepass_core::refusal::Refusal;
 use gatepass_core::timestamp::Timestamp;
 use gatepass_core::token::marker::MacDomain;
+use tokio::time::{Instant, timeout_at};
 
 use super::problem::Problem;
 use super::request_context::RequestContext;
@@ -29,6 +30,46 @@ const MAX_LISTED_REQUESTS: usize = 500;
 /// in etcd for a month.
 const MAX_DAILY_REQUESTS: usize = 200;
 const DAY: Duration = Duration::from_hours(24);
+/// How long a call may wait for the API server. The plugin disconnects after 20 seconds. That would
+/// cancel the call without an audit record, and the user would suspect their network.
+const STORAGE_TIMEOUT: Duration = Duration::from_secs(18);
+
+/// The time at which a call stops waiting for the API server.
+pub(super) struct Deadline(Instant);
+
+impl Deadline {
+    pub(super) fn start() -> Self {
+        Self(Instant::now() + STORAGE_TIMEOUT)
+    }
+
+    pub(super) async fn read<T>(
+        self,
+        read: impl Future<Output = Result<T, Refusal>>,
+    ) -> Result<T, Refusal> {
+        self.run(read, "").await
+    }
+
+    /// A write that has been sent continues after the deadline. `subject` names what it stores.
+    async fn write<T>(
+        self,
+        subject: &str,
+        write: impl Future<Output = Result<T, Refusal>>,
+    ) -> Result<T, Refusal> {
+        self.run(write, &format!(", but the {subject} may still be stored"))
+            .await
+    }
+
+    async fn run<T>(
+        self,
+        call: impl Future<Output = Result<T, Refusal>>,
+        caveat: &str,
+    ) -> Result<T, Refusal> {
+        timeout_at(self.0, call).await.map_err(|_| {
+            let seconds = STORAGE_TIMEOUT.as_secs();
+            Refusal::SudoStorage(format!("it did not respond within {seconds} s{caveat}"))
+        })?
+    }
+}
 
 /// Performs sudo actions for an authenticated requester or approver.
 pub(super) struct SudoHandler<'a> {
@@ -78,7 +119,8 @@ pub(super) async fn wait(
         to_api_request(&app, cluster, &requests.get(&id, cluster).await?.request)
     };
 
-    wait_and_reread.await.map(Json).map_err(|refusal| {
+    let result = Deadline::start().read(wait_and_reread).await;
+    result.map(Json).map_err(|refusal| {
         context.refuse(&app, Event::SudoRefused, &AuditContext::default(), refusal)
     })
 }
@@ -88,6 +130,7 @@ async fn perform_action(
     context: &RequestContext,
     audit_context: &mut AuditContext,
 ) -> Result<Response, Refusal> {
+    let deadline = Deadline::start();
     let cluster = &context.config.cluster;
     let verification = context.verify_with_proof(
         app,
@@ -105,7 +148,8 @@ async fn perform_action(
     };
     let request = match action {
         Action::Ask(parameters) => {
-            let request = handler.request_role(&parameters, audit_context).await?;
+            let request = handler.request_role(&parameters, audit_context);
+            let request = deadline.write("request", request).await?;
             SudoRequest {
                 ticket: cluster.encode_with_mac(
                     MacDomain::SudoTicket,
@@ -114,9 +158,17 @@ async fn perform_action(
                 ..request
             }
         }
-        Action::Approve(id) => handler.approve(&id, audit_context).await?,
-        Action::Deny(id) => handler.deny(&id, audit_context).await?,
-        Action::List => return Ok(Json(handler.list().await?).into_response()),
+        Action::Approve(id) => {
+            deadline
+                .write("approval", handler.approve(&id, audit_context))
+                .await?
+        }
+        Action::Deny(id) => {
+            deadline
+                .write("denial", handler.deny(&id, audit_context))
+                .await?
+        }
+        Action::List => return Ok(Json(deadline.read(handler.list()).await?).into_response()),
     };
     Ok(Json(request).into_response())
 }

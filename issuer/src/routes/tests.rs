@@ -10,6 +10,7 @@ mod browser;
 mod exchange;
 mod gateway;
 mod http;
+mod incidents;
 mod logout;
 mod simulation;
 mod sudo;

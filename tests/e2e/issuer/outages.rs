@@ -266,6 +266,27 @@ fn blocked_audit_sink_does_not_prevent_shutdown() {
     assert!(issuer.stop().success());
 }
 
+#[test]
+fn replica_that_stops_records_a_logout_that_etcd_has_not_stored() {
+    let mut world = World::behind_gateway_with(&DIRS, "hung-logout", &[]);
+    world.issuer = world
+        .issuer
+        .restart_with(|config| config["limits"]["shutdownTimeout"] = "3s".into());
+    let alice = world.machine_without_desktop("alice");
+    alice.get_credential(&world.issuer).expect_ok();
+
+    world.cluster.signal_etcd("STOP");
+    let logout = alice.gatepass(&["logout"]);
+    world.issuer.shut_down();
+    world.cluster.signal_etcd("CONT");
+
+    assert!(!logout.ok);
+    let records = world.issuer.audit();
+    assert_eq!(records.last().expect("a record")["event"], "logout.refused");
+    let log = world.issuer.log();
+    assert!(!log.contains("timed out flushing the audit log"), "{log}");
+}
+
 /// Runs `serve` with both outputs on a full pipe, as when a container runtime hangs.
 fn serve_with_blocked_outputs(setup: &IssuerSetup) -> (ManagedProcess, PipeReader) {
     let (idle_reader, mut writer) = pipe().expect("a pipe");

@@ -11,8 +11,8 @@ use axum::body::Bytes;
 use gatepass_api::revocation::{PLURAL, Revocation};
 use gatepass_core::policy::revocation::RevocationCache;
 use kube::Client;
-pub(crate) use link::Incident;
 use link::Link;
+pub(crate) use link::{Incident, NewConnections};
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc2822;
@@ -254,7 +254,7 @@ impl Connections for FakeApiServer {
     }
 
     fn slow_client(&self, read_timeout: Duration) -> Client {
-        self.client_with_read_timeout(read_timeout)
+        self.client_without_pool(read_timeout)
     }
 
     fn reconnect(&self) {

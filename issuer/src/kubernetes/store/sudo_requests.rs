@@ -17,6 +17,7 @@ use kube::api::{DeleteParams, ListParams, ObjectMeta, PostParams, ResourceExt as
 use kube::core::response::reason::CONFLICT;
 
 use super::error_message;
+use super::hedge::hedged;
 use super::object::Object;
 use super::resource::{ResourceClient, WatchChange};
 use crate::kubernetes::lookup::get_if_exists;
@@ -35,6 +36,7 @@ const MAX_REASON_LEN: usize = 1024;
 
 pub(crate) struct SudoRequests {
     objects: ResourceClient,
+    /// Uses the connections of the watch on revocations.
     watches: ResourceClient,
 }
 
@@ -65,9 +67,8 @@ impl SudoRequests {
         if !is_request_id(id) {
             return Err(Error::NotFound.into());
         }
-        let object = get_if_exists(&self.objects.api, id)
-            .await
-            .map_err(to_refusal)?;
+        let object = self.call(|client| get_if_exists(&client.api, id));
+        let object = object.await.map_err(to_refusal)?;
         let object = object.ok_or(Error::NotFound)?;
         let request =
             verify_request(&object, cluster, &cluster.hmac_keys).ok_or(Error::NotFound)?;
@@ -86,13 +87,8 @@ impl SudoRequests {
                 .map(|user| format!("{REQUESTER_LABEL}={}", user.subject_id())),
             ..ListParams::default()
         };
-        let mut requests = Vec::new();
-        let listing = self.objects.list(parameters, |object: Object| {
-            let mut keys = std::iter::once(&cluster.hmac_keys).chain(&cluster.retired_keys);
-            requests.extend(keys.find_map(|keys| verify_request(&object, cluster, keys)))
-        });
-        listing.await.map_err(to_refusal)?;
-        Ok(requests)
+        let requests = self.call(|client| list_verified(client, parameters.clone(), cluster));
+        requests.await.map_err(to_refusal)
     }
 
     pub(crate) async fn create(
@@ -106,12 +102,10 @@ impl SudoRequests {
             REQUESTER_LABEL.into(),
             request.requester().subject_id().into(),
         );
-        let created = self
-            .objects
-            .api
-            .create(&PostParams::default(), &object)
-            .await;
-        created.map(drop).map_err(to_refusal)
+
+        let parameters = PostParams::default();
+        let created = self.call(|client| client.api.create(&parameters, &object));
+        created.await.map(drop).map_err(to_refusal)
     }
 
     pub(crate) async fn replace(
@@ -121,12 +115,9 @@ impl SudoRequests {
         cluster: &Cluster,
     ) -> Result<WriteOutcome, Refusal> {
         let object = to_object(new, old.object.metadata, cluster);
-        match self
-            .objects
-            .api
-            .replace(&new.id(), &PostParams::default(), &object)
-            .await
-        {
+        let (id, parameters) = (new.id(), PostParams::default());
+        let replaced = self.call(|client| client.api.replace(&id, &parameters, &object));
+        match replaced.await {
             Ok(_) => Ok(WriteOutcome::Done),
             Err(kube::Error::Api(status)) if status.reason == CONFLICT => {
                 Ok(WriteOutcome::Conflict)
@@ -165,6 +156,15 @@ impl SudoRequests {
         wait_for_newer_generation(&stored.object, changes).await
     }
 
+    /// Makes a [hedged](super::hedge) call. A write takes effect at most once, because it either
+    /// creates a name or replaces a resource version.
+    async fn call<'a, T, F: Future<Output = kube::Result<T>>>(
+        &'a self,
+        attempt: impl Fn(&'a ResourceClient) -> F,
+    ) -> kube::Result<T> {
+        hedged(attempt(&self.objects), attempt(&self.watches)).await
+    }
+
     /// Deletes old requests. `now` is the API server's time.
     pub(super) async fn sweep(&self, now: Timestamp) -> Result<(), kube::Error> {
         let mut expired_names = Vec::new();
@@ -192,6 +192,20 @@ async fn wait_for_newer_generation(
 ) -> Result<(), kube::Error> {
     let is_newer = |change| matches!(change, WatchChange::Applied(new) if new.metadata.generation > old.metadata.generation);
     changes.map_ok(is_newer).try_any(ready).await.map(drop)
+}
+
+async fn list_verified(
+    client: &ResourceClient,
+    parameters: ListParams,
+    cluster: &Cluster,
+) -> kube::Result<Vec<RoleRequest>> {
+    let mut requests = Vec::new();
+    let listing = client.list(parameters, |object: Object| {
+        let mut keys = std::iter::once(&cluster.hmac_keys).chain(&cluster.retired_keys);
+        requests.extend(keys.find_map(|keys| verify_request(&object, cluster, keys)))
+    });
+    listing.await?;
+    Ok(requests)
 }
 
 fn to_object(request: &RoleRequest, metadata: ObjectMeta, cluster: &Cluster) -> Object {

@@ -5,10 +5,11 @@ use gatepass_core::flows::logout::Logout;
 use gatepass_core::policy::revocation::ValidRevocation;
 use gatepass_core::refusal::Refusal;
 use gatepass_core::timestamp::Timestamp;
-use kube::api::PostParams;
+use kube::api::{Api, PostParams};
 use kube::core::response::reason::{ALREADY_EXISTS, CONFLICT, NOT_FOUND};
 use serde_json::json;
 
+use super::hedge::{CallError, hedged};
 use super::object::Object;
 use super::revocation_object::RevocationObject;
 use super::{MAX_WRITE_ATTEMPTS, Store, error_message};
@@ -36,6 +37,12 @@ impl From<WriteError> for Refusal {
     }
 }
 
+impl CallError for WriteError {
+    fn is_retryable(&self) -> bool {
+        matches!(self, Self::Api(error) if error.is_retryable())
+    }
+}
+
 impl Store {
     /// Writes the revocation for a logout, unless the user has reached the limit on logouts.
     /// Logouts at other replicas count toward the limit once the watch has delivered them.
@@ -46,16 +53,21 @@ impl Store {
             ..
         } = logout;
 
-        let _lock;
         // A repeated logout of the same session creates no new object, so the limit does not apply.
-        if self.revocations.count_sessions(session) == 0 {
+        let is_new = || self.revocations.count_sessions(session) == 0;
+
+        let _lock;
+        if is_new() {
             // A session ID starts with the user's subject ID, so all logouts of one user select the
             // same lock.
             let first_byte = session.bytes().next().unwrap_or_default();
             _lock = self.logout_locks[usize::from(first_byte) % self.logout_locks.len()]
                 .lock()
                 .await;
-            logout.check_limit(&self.revocations)?;
+            // This logout may have waited for an earlier attempt of the same client.
+            if is_new() {
+                logout.check_limit(&self.revocations)?;
+            }
         }
 
         Ok(self.put(&revocation.name, &revocation.spec).await?)
@@ -65,23 +77,28 @@ impl Store {
     /// An existing revocation with the same name and target is merged with it, so that no user
     /// regains access.
     pub async fn put(&self, name: &str, spec: &RevocationSpec) -> Result<(), WriteError> {
+        let attempt = |api| self.create_or_merge(api, name, spec);
+        hedged(attempt(&self.resource.api), attempt(&self.quick.api)).await
+    }
+
+    async fn create_or_merge(
+        &self,
+        api: &Api<Object>,
+        name: &str,
+        spec: &RevocationSpec,
+    ) -> Result<(), WriteError> {
         for _ in 0..MAX_WRITE_ATTEMPTS {
             let object = json!({
                 "apiVersion": format!("{GROUP}/{VERSION}"), "kind": KIND, "metadata": {"name": name}, "spec": spec,
             });
             let object = serde_json::from_value(object)
                 .map_err(|error| WriteError::Invalid(error.to_string()))?;
-            match self
-                .resource
-                .api
-                .create(&PostParams::default(), &object)
-                .await
-            {
+            match api.create(&PostParams::default(), &object).await {
                 Ok(stored) => return self.apply_locally(stored),
                 Err(kube::Error::Api(status)) if status.reason == ALREADY_EXISTS => {}
                 Err(error) => return Err(error.into()),
             }
-            let Some(mut old) = get_if_exists(&self.resource.api, name).await? else {
+            let Some(mut old) = get_if_exists(api, name).await? else {
                 continue;
             };
             let existing = RevocationObject::new(old.clone());
@@ -99,12 +116,7 @@ impl Store {
             // `old` carries its resource version, so this write fails if another client has changed
             // the object.
             old.data["spec"] = json!(merged);
-            match self
-                .resource
-                .api
-                .replace(name, &PostParams::default(), &old)
-                .await
-            {
+            match api.replace(name, &PostParams::default(), &old).await {
                 Ok(stored) => return self.apply_locally(stored),
                 Err(kube::Error::Api(status))
                     if matches!(&*status.reason, CONFLICT | NOT_FOUND) => {}

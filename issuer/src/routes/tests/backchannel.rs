@@ -48,6 +48,13 @@ async fn post_form(issuer: &TestIssuer, body: String) -> (u16, Value) {
     (status, serde_json::from_slice(&bytes).unwrap_or_default())
 }
 
+/// A request that logs out `subject-1`.
+pub(super) fn valid_request() -> Request<Body> {
+    let request = Request::post(PATH).header("Content-Type", "application/x-www-form-urlencoded");
+    let body = format!("logout_token={}", sign(&claims()));
+    request.body(body.into()).unwrap()
+}
+
 async fn post_token(issuer: &TestIssuer, token: &str) -> (u16, Value) {
     post_form(issuer, format!("logout_token={token}")).await
 }

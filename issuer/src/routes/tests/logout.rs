@@ -10,7 +10,7 @@ const PATH: &str = "/v1/logout";
 
 /// Turns `request` into a valid logout request for the same session, with a token signed over the
 /// request's claims.
-fn logout_request(mut request: ExchangeRequest) -> ExchangeRequest {
+pub(super) fn logout_request(mut request: ExchangeRequest) -> ExchangeRequest {
     let token = request
         .token
         .clone()
@@ -52,7 +52,7 @@ async fn assert_logout_refused(request: ExchangeRequest, status: u16, code: &str
 }
 
 /// Returns a distinct session ID of `subject` for each `number`.
-fn session_id(subject: &str, number: usize) -> String {
+pub(super) fn session_id(subject: &str, number: usize) -> String {
     format!(
         "{}-{}",
         subject_id(ISSUER, subject),
@@ -70,7 +70,7 @@ fn revoke_delegation_request(delegation_id: &str) -> ExchangeRequest {
 
 /// Revokes a session directly in the store, as the dashboard's logout does. Returns whether it
 /// succeeded.
-async fn log_out(issuer: &TestIssuer, session: String, login_time: Timestamp) -> bool {
+pub(super) async fn log_out(issuer: &TestIssuer, session: String, login_time: Timestamp) -> bool {
     let logout = issuer
         .app
         .config

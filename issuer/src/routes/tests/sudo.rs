@@ -2,6 +2,7 @@
 //! are approvers.
 
 mod authn_records;
+mod incidents;
 mod notifications;
 mod rule_changes;
 mod waiting;

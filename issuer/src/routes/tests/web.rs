@@ -147,6 +147,19 @@ async fn logout_clears_the_cookie_even_if_the_revocation_fails() {
 }
 
 #[tokio::test]
+async fn logout_is_recorded_after_the_browser_has_left() {
+    let issuer = issuer();
+    let mut browser = Browser::log_in(&issuer, "bob").await;
+    tokio::time::pause();
+    issuer.delay_etcd(20);
+
+    incidents::give_up(browser.log_out()).await;
+    tokio::time::sleep(Duration::from_secs(30)).await;
+
+    assert_eq!(issuer.records_of("session.ended").await.len(), 1);
+}
+
+#[tokio::test]
 async fn expired_cookie_logs_out_only_until_its_session_expires() {
     for (age, revocation_count) in [(SESSION_MAX_AGE - 1, 1), (SESSION_MAX_AGE, 0)] {
         let issuer = issuer();

@@ -18,9 +18,9 @@ use serde_json::{Value, json};
 use super::browser_request::{BrowserRequest, EarlyResponse};
 use crate::config::headlamp::{Headlamp, media_type};
 use crate::gateway::{CredentialSource, Rejection, cookie};
+use crate::routes::logout::{self, VerifiedLogout};
 use crate::routes::problem::Problem;
 use crate::routes::replicas;
-use crate::telemetry::audit::Event;
 
 /// Path prefix of Kubernetes API requests.
 const API_PREFIX: &str = "/ui/clusters/main";
@@ -145,13 +145,7 @@ async fn revoke_session(browser: &BrowserRequest) -> Result<(), Problem> {
     let logout = browser
         .cluster()
         .session_logout(credential.session_id().to_owned(), browser.now());
-    let write_result = app.store.log_out(&logout).await;
-    write_result
-        .map_err(|error| context.refuse(app, Event::LogoutRefused, &audit_context, error))?;
-
-    app.audit
-        .record_best_effort(&context.new_record(app, Event::SessionEnded, &audit_context));
-    Ok(())
+    logout::complete(app, context, audit_context, VerifiedLogout::Session(logout)).await
 }
 
 pub(super) async fn proxy_api(

@@ -35,8 +35,18 @@ pub(crate) struct Incident {
     pub(crate) reorders_lists: bool,
 }
 
+/// What happens to every new connection, while the watch's connections keep working.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum NewConnections {
+    /// They lead to an API server that has lost etcd.
+    Hang,
+    /// The API server's name cannot be resolved.
+    Fail,
+}
+
 #[derive(Default)]
 pub(super) struct Link {
+    new_connections: Option<NewConnections>,
     is_cut_off: bool,
     incident: Incident,
     /// The version at which the watch cache is stuck.
@@ -56,6 +66,10 @@ impl FakeApiServer {
     /// Makes all requests and watches on this link fail, or work again.
     pub(crate) fn set_cut_off(&self, is_cut_off: bool) {
         self.link().is_cut_off = is_cut_off;
+    }
+
+    pub(crate) fn set_new_connections(&self, fault: NewConnections) {
+        self.link().new_connections = Some(fault);
     }
 
     pub(crate) fn set_incident(&self, incident: Incident) {
@@ -81,6 +95,28 @@ impl FakeApiServer {
             async { response.await? }
         });
         Client::new(service, "default")
+    }
+
+    /// A client that opens a new connection for each request.
+    pub(super) fn client_without_pool(&self, read_timeout: Duration) -> Client {
+        let server = self.clone();
+        let service = tower::service_fn(move |request| {
+            let response = timeout(read_timeout, server.clone().connect_and_serve(request));
+            async { response.await? }
+        });
+        Client::new(service, "default")
+    }
+
+    async fn connect_and_serve(
+        self,
+        request: Request<kube::client::Body>,
+    ) -> io::Result<Response<Body>> {
+        let fault = self.link().new_connections;
+        match fault {
+            Some(NewConnections::Hang) => std::future::pending().await,
+            Some(NewConnections::Fail) => Err(io::Error::other("failed to look up the address")),
+            None => self.serve(request).await,
+        }
     }
 
     async fn serve(self, request: Request<kube::client::Body>) -> io::Result<Response<Body>> {
