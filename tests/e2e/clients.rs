@@ -5,6 +5,7 @@ mod encrypted_files;
 pub(crate) mod k9s;
 mod kubeconfigs;
 pub(crate) mod libraries;
+mod replace;
 mod screens;
 mod setup;
 mod ssh;

@@ -27,6 +27,7 @@ COMPONENTS: dict[str, tuple[str, ...]] = {
         "k9s",
         "keycloak",
         "kubeadm",
+        "kubelogin",
         "nanoidp",
         "nginx",
         "nodejs26",

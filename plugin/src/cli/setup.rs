@@ -22,12 +22,17 @@ pub struct SetupArgs {
     /// Identity provider to use, if the cluster has several
     #[arg(long, value_name = "URL")]
     pub idp: Option<String>,
-    /// Name of the kubelogin context that you use for this cluster today, such as `prod`. That
-    /// context keeps working, and setup adds a second one, named after the cluster, with the same
-    /// default namespace. If the cluster has no gateway, setup also copies the API server's address
-    /// and CA from the old context
+    /// Name of the kubelogin context that you use for this cluster today, such as `prod`.
+    /// Without --replace, that context keeps working, and setup adds a second one, named after the
+    /// cluster, with the same default namespace. If the cluster has no gateway, setup also copies
+    /// the API server's address and CA from the old context
     #[arg(long, value_name = "CONTEXT", conflicts_with = "cluster")]
     pub from_kubelogin: Option<String>,
+    /// Switch the kubelogin context to Gatepass instead of adding a second one, along with every
+    /// context that has the same cluster and user. Setup first logs in both ways, and changes no
+    /// context if your username, your groups or the cluster would differ
+    #[arg(long, requires = "from_kubelogin", conflicts_with_all = ["cluster", "switch"])]
+    pub replace: bool,
     /// In direct mode (no gateway), copy the API server's address and CA from this cluster entry in
     /// the kubeconfig
     #[arg(long, value_name = "NAME")]
@@ -35,7 +40,8 @@ pub struct SetupArgs {
     /// Switch to the new context, even if another context is current
     #[arg(long = "use")]
     pub switch: bool,
-    /// Print the kubeconfig entry, or the summary of a fleet, without writing anything
+    /// Print the kubeconfig entry, the contexts to replace or the summary of a fleet, without
+    /// writing anything
     #[arg(long)]
     pub dry_run: bool,
     /// Trust the issuer and write the entry without asking for confirmation; if a fleet is already
@@ -53,7 +59,9 @@ pub struct SetupArgs {
 #[derive(Clone, Debug, Default, Args)]
 #[command(next_help_heading = "Fleets")]
 #[group(
-    conflicts_with_all = ["issuer", "ca_hash", "system_ca", "from_kubelogin", "cluster", "switch"]
+    conflicts_with_all = [
+        "issuer", "ca_hash", "system_ca", "from_kubelogin", "replace", "cluster", "switch",
+    ]
 )]
 pub struct FleetArgs {
     /// Set up the clusters of this fleet file, given as an HTTPS URL or a path

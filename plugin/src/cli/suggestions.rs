@@ -12,7 +12,7 @@ pub(super) fn with_tip(mut error: Error) -> Error {
         "whoami" => "run `kubectl auth whoami`, or `kubectl gatepass status` for all clusters",
         "get-token" => {
             "kubectl runs `get-credential`; to replace a kubelogin context, run `kubectl gatepass \
-             setup URL --from-kubelogin CONTEXT`"
+             setup URL --from-kubelogin CONTEXT --replace`"
         }
         "completion" | "completions" => {
             "`kubectl completion` covers this plugin if PATH has a link to it named \

@@ -230,14 +230,9 @@ pub fn traefik() -> PathBuf {
     extended_dependency("traefik/bin/traefik")
 }
 
-/// int128/kubelogin, which only the benchmarks need.
+/// int128/kubelogin.
 pub fn kubelogin() -> PathBuf {
-    let path = root().join("target/tools/bin/kubelogin");
-    assert!(
-        path.exists(),
-        "kubelogin is missing: run tests/install/tool kubelogin"
-    );
-    path
+    extended_dependency("kubelogin/kubelogin")
 }
 
 pub fn haproxy() -> PathBuf {

@@ -18,8 +18,8 @@ pub(super) struct Edit<'a> {
     pub(super) command: &'a SetupArgs,
     pub(super) pins: &'a TrustedIssuer,
     pub(super) discovery: &'a Discovery,
-    pub(super) server: &'a Value,
-    pub(super) program: &'a str,
+    pub(super) server: Value,
+    pub(super) program: String,
 }
 
 pub(super) struct Applied {
@@ -39,13 +39,9 @@ impl Edit<'_> {
             discovery,
             server,
             program,
-        } = *self;
+        } = self;
 
-        let mut names = kubeconfig.names(&discovery.cluster.name, &pins.url, server);
-        if let Some(source) = &command.from_kubelogin {
-            names.context = kubeconfig.migrated_context_name(source, &names)?;
-        }
-
+        let names = self.names(kubeconfig)?;
         let old_user = old_user(kubeconfig, &names).cloned().unwrap_or_default();
         let mut entries = entries(&names, server, pins, discovery, program, &old_user);
         add_contexts(command, kubeconfig, &names, &mut entries)?;
@@ -60,6 +56,15 @@ impl Edit<'_> {
             entries,
             old_user,
         })
+    }
+
+    pub(super) fn names(&self, kubeconfig: &Kubeconfig) -> Result<Names, SetupError> {
+        let preferred = &self.discovery.cluster.name;
+        let mut names = kubeconfig.names(preferred, &self.pins.url, &self.server);
+        if let Some(source) = &self.command.from_kubelogin {
+            names.context = kubeconfig.migrated_context_name(source, &names)?;
+        }
+        Ok(names)
     }
 }
 

@@ -17,7 +17,7 @@ const USER_CHOICES: [(&str, &str); 3] = [
 ];
 
 /// The names of a cluster's three kubeconfig entries.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(super) struct Names {
     pub(super) context: String,
     pub(super) cluster: String,

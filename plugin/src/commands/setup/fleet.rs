@@ -129,7 +129,9 @@ impl FleetSetup<'_> {
 
         if command.dry_run {
             print(args.output(), &report, out, |out| {
-                writeln!(out, "{}", report.summary(Screen::stdout()))
+                let screen = Screen::stdout();
+                let summary = report.summary(screen);
+                writeln!(out, "{}", screen.unwrap_or_default().wrap_message(&summary))
             })?;
             return Ok(report.check_failures()?);
         }

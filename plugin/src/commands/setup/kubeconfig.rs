@@ -80,14 +80,18 @@ impl Kubeconfig {
 
     /// The name and settings of each of the [`effective_entries`].
     pub fn entries(&self, list: List) -> Vec<(&str, &Value)> {
+        effective_entries(self.entries_of_all_files(list)).collect()
+    }
+
+    /// Like [`Self::entries`], but includes those that an earlier entry of the same name hides.
+    pub(super) fn entries_of_all_files(&self, list: List) -> impl Iterator<Item = (&str, &Value)> {
         let lists = self
             .files
             .iter()
-            .filter_map(|file| file.documents[0][list.key()].as_array());
+            .filter_map(move |file| file.documents[0][list.key()].as_array());
         let entries = lists.flatten();
-        let entries = entries
-            .filter_map(|entry| Some((entry["name"].as_str()?, &entry[list.settings_key()])));
-        effective_entries(entries).collect()
+        entries
+            .filter_map(move |entry| Some((entry["name"].as_str()?, &entry[list.settings_key()])))
     }
 
     /// Removes the entry with this name from the first file that has one. If the entry is the
@@ -125,6 +129,13 @@ impl Kubeconfig {
                     json!({ key: value }),
                 ),
             }
+        }
+    }
+
+    /// Merges entries into the file from which kubectl takes this context.
+    pub(super) fn merge_beside_context(&mut self, context: &str, entries: Value) {
+        if let Some((index, _)) = self.find("contexts", &context.into()) {
+            merge(&mut self.files[index].documents[0], entries);
         }
     }
 
@@ -230,7 +241,7 @@ impl Kubeconfig {
 
     /// Derives a name for the context and cluster from `preferred`. No unrelated entry has that
     /// name, and it is safe to paste into a shell.
-    fn available_name(&self, preferred: &str, issuer: &str) -> String {
+    pub(super) fn available_name(&self, preferred: &str, issuer: &str) -> String {
         let is_shell_safe = |c: char| c.is_alphanumeric() || "-_.".contains(c);
         let mut name: String = preferred
             .chars()
@@ -279,7 +290,7 @@ impl Kubeconfig {
     }
 }
 
-fn namespace(context: &Value) -> &str {
+pub(super) fn namespace(context: &Value) -> &str {
     match context["namespace"].as_str() {
         None | Some("") => "default",
         Some(namespace) => namespace,

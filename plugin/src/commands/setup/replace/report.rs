@@ -1,0 +1,169 @@
+//! The messages of `setup --replace`.
+
+use gatepass_api::GROUP_PREFIX;
+use gatepass_client::text::escape::{self, Escaped, argument};
+use gatepass_terminal::Screen;
+
+use super::compare::{Difference, Identity, Namespace, Responses};
+use super::kubelogin;
+use super::switch::{OldContexts, Switch};
+use crate::commands::setup::kubeconfig::{Kubeconfig, List};
+use crate::commands::setup::yaml_file::YamlFile;
+use crate::output::format_table;
+
+/// Lists the contexts and the files that would change.
+pub(super) fn plan<'a>(
+    switch: &Switch,
+    files: impl Iterator<Item = &'a YamlFile>,
+    screen: Screen,
+) -> String {
+    let old = &switch.old;
+    let new_server = switch.cluster["server"].as_str().unwrap_or_default();
+    let rows = (old.names.iter()).map(|name| [name.clone(), old.server.clone(), new_server.into()]);
+    let table = format_table(["CONTEXT", "OLD SERVER", "NEW SERVER"], rows, screen);
+
+    let mut text = format!("contexts to switch to Gatepass\n{table}files to write");
+    for path in files.flat_map(YamlFile::paths_to_write) {
+        text += &format!("\n  {}", escape::path(&path));
+    }
+    text
+}
+
+/// Shows one identity if they are equal, and otherwise both, with each group that differs.
+pub(super) fn identities(old: &Identity, new: &Identity, difference: &Difference) -> String {
+    if difference.is_empty() {
+        return identity("with both kubelogin and Gatepass", new);
+    }
+
+    let mut text = [
+        identity("with kubelogin", old),
+        identity("with Gatepass", new),
+    ]
+    .join("\n");
+    text += "\ndifferences";
+    if difference.changes_username {
+        text += &row("old username", &old.username);
+        text += &row("new username", &new.username);
+    }
+    for group in &difference.lost_groups {
+        text += &row("lost group", group);
+    }
+    for group in &difference.gained_groups {
+        text += &row("gained group", group);
+    }
+    text
+}
+
+/// Leaves out the groups that every user has. Each group gets a line, because a name from a
+/// directory may contain commas.
+pub(super) fn identity(title: &str, identity: &Identity) -> String {
+    let is_common =
+        |group: &str| group == "system:authenticated" || group.starts_with(GROUP_PREFIX);
+    let mut groups = identity.groups.iter().filter(|group| !is_common(group));
+
+    let mut text = title.to_owned() + &row("username", &identity.username);
+    text += &row("groups", groups.next().map_or("(none)", String::as_str));
+    for group in groups {
+        text += &row("", group);
+    }
+    text
+}
+
+pub(super) fn uids(responses: &Responses) -> String {
+    let describe = |response: &Namespace| match response {
+        Namespace::Uid(uid) => uid.clone(),
+        Namespace::Forbidden => "(you may not read it)".into(),
+        Namespace::NotFound => "(the namespace does not exist)".into(),
+    };
+
+    format!(
+        "UID of the namespace {}{}{}",
+        Escaped(&responses.namespace),
+        row("with kubelogin", &describe(&responses.old)),
+        row("with Gatepass", &describe(&responses.new))
+    )
+}
+
+fn row(label: &str, value: &str) -> String {
+    format!("\n  {label:<19}{}", Escaped(value))
+}
+
+/// Builds the commands that the user may run next, each on a line of its own.
+pub(super) struct Commands<'a> {
+    pub(super) issuer: &'a str,
+    /// The value of `--kubeconfig`.
+    pub(super) kubeconfig: Option<&'a str>,
+}
+
+impl Commands<'_> {
+    /// `second_context` is the one that `setup` adds without `--replace`.
+    pub(super) fn manual_steps(&self, context: &str, second_context: &str) -> String {
+        let setup = format!("gatepass setup {}", argument(self.issuer, "<URL>"));
+        [
+            self.kubectl(&setup, &[], &[("from-kubelogin", context)]),
+            self.kubectl("config delete-context", &[context], &[]),
+            self.kubectl("config rename-context", &[second_context, context], &[]),
+        ]
+        .concat()
+    }
+
+    /// Says how to undo the switch, and how to delete what no context in `kubeconfig` needs.
+    pub(super) fn after_switch(&self, old: &OldContexts, kubeconfig: &Kubeconfig) -> String {
+        let mut text = match old.names.len() {
+            1 => "done; the context now uses Gatepass".to_owned(),
+            count => format!("done; {count} contexts now use Gatepass"),
+        };
+
+        text += "\n\nto undo the switch, run:";
+        let entries = [("cluster", &*old.cluster_name), ("user", &*old.user_name)];
+        for name in &old.names {
+            text += &self.kubectl("config set-context", &[name], &entries);
+        }
+
+        let cleanup = self.cleanup(old, kubeconfig);
+        if !cleanup.is_empty() {
+            text += "\n\nonce you are sure, delete what this kubeconfig no longer needs:";
+            text += &cleanup;
+        }
+        text
+    }
+
+    /// A context counts even if an earlier file hides it, because its file may be used alone.
+    fn cleanup(&self, old: &OldContexts, kubeconfig: &Kubeconfig) -> String {
+        let is_used = |key: &str, name: &str| {
+            let mut contexts = kubeconfig.entries_of_all_files(List::Contexts);
+            contexts.any(|(_, context)| context[key] == name)
+        };
+
+        let mut commands = String::new();
+        if !is_used("cluster", &old.cluster_name) {
+            commands += &self.kubectl("config delete-cluster", &[&old.cluster_name], &[]);
+        }
+        if !is_used("user", &old.user_name) {
+            commands += &self.kubectl("config delete-user", &[&old.user_name], &[]);
+        }
+
+        // `clean` deletes the tokens of all clusters.
+        let mut users = kubeconfig.entries_of_all_files(List::Users);
+        if !users.any(|(name, user)| kubelogin::is_run_by(user) && is_used("user", name)) {
+            commands += &format!("\n    {}", kubelogin::clean_command(&old.user));
+        }
+        commands
+    }
+
+    fn kubectl(&self, command: &str, names: &[&str], options: &[(&str, &str)]) -> String {
+        let kubeconfig = self.kubeconfig.map(|path| ("kubeconfig", path));
+        let options: String = (options.iter().chain(&kubeconfig))
+            .map(|(flag, value)| format!(" --{flag}={}", argument(value, "<NAME>")))
+            .collect();
+
+        let looks_like_flag = names.iter().any(|name| name.starts_with('-'));
+        let names: String = (names.iter())
+            .map(|name| format!(" {}", argument(name, "<NAME>")))
+            .collect();
+        if looks_like_flag {
+            return format!("\n    kubectl {command}{options} --{names}");
+        }
+        format!("\n    kubectl {command}{names}{options}")
+    }
+}

@@ -1,0 +1,147 @@
+//! Points kubelogin's contexts at new cluster and user entries, in memory.
+
+use gatepass_api::kubeconfig::user_name;
+use serde_json::{Value, json};
+
+use crate::commands::setup::SetupError;
+use crate::commands::setup::edit::Edit;
+use crate::commands::setup::entries::{Names, context_entry, entries};
+use crate::commands::setup::kubeconfig::{Kubeconfig, List, merge, namespace};
+
+/// The contexts that have the same cluster and user entries as the one that the user has named.
+pub(super) struct OldContexts {
+    /// Sorted, as `kubectl config` sorts them when it rewrites a file.
+    pub(super) names: Vec<String>,
+    /// The namespace of the named context.
+    pub(super) namespace: String,
+    pub(super) cluster_name: String,
+    pub(super) user_name: String,
+    pub(super) server: String,
+    proxy_url: Option<String>,
+    pub(super) user: Value,
+}
+
+impl OldContexts {
+    pub(super) fn find(kubeconfig: &Kubeconfig, name: &str) -> Result<Self, SetupError> {
+        let context = kubeconfig.context(name)?;
+        let cluster_name = context["cluster"].as_str().unwrap_or_default();
+        let user_name = context["user"].as_str().unwrap_or_default();
+        let cluster = kubeconfig.cluster(cluster_name)?;
+
+        let contexts = kubeconfig.entries(List::Contexts).into_iter();
+        let mut names: Vec<_> = contexts
+            .filter(|(_, other)| other["cluster"] == cluster_name && other["user"] == user_name)
+            .map(|(name, _)| name.to_owned())
+            .collect();
+        names.sort();
+
+        Ok(Self {
+            names,
+            namespace: namespace(context).into(),
+            cluster_name: cluster_name.into(),
+            user_name: user_name.into(),
+            server: cluster["server"].as_str().unwrap_or_default().into(),
+            proxy_url: cluster["proxy-url"].as_str().map(str::to_owned),
+            user: kubeconfig
+                .user(user_name)
+                .map(normalize)
+                .unwrap_or_default(),
+        })
+    }
+
+    /// Whether a comparison that was made for `other` also holds for these contexts. The user
+    /// entries may differ in the defaults that `kubectl config` adds when it rewrites a file.
+    pub(super) fn is_same_as(&self, other: &Self) -> bool {
+        let login =
+            |old: &Self| ["command", "args", "env"].map(|key| old.user["exec"][key].clone());
+
+        self.names == other.names
+            && self.server == other.server
+            && self.proxy_url == other.proxy_url
+            && self.cluster_name == other.cluster_name
+            && self.user_name == other.user_name
+            && self.user["as"] == other.user["as"]
+            && login(self) == login(other)
+    }
+}
+
+pub(super) struct Switch {
+    pub(super) old: OldContexts,
+    /// The settings of the new cluster entry.
+    pub(super) cluster: Value,
+    /// The settings of the new user entry.
+    pub(super) user: Value,
+    preferred_name: String,
+    issuer: String,
+}
+
+impl Switch {
+    pub(super) fn new(old: OldContexts, edit: &Edit<'_>) -> Self {
+        let mut server = edit.server.clone();
+        server["proxy-url"] = json!(old.proxy_url);
+        let entries = entries(
+            &Names::default(),
+            &server,
+            edit.pins,
+            edit.discovery,
+            &edit.program,
+            &Value::Null,
+        );
+
+        Self {
+            old,
+            cluster: normalize(&entries["clusters"][0]["cluster"]),
+            user: normalize(&entries["users"][0]["user"]),
+            preferred_name: edit.discovery.cluster.name.clone(),
+            issuer: edit.pins.url.clone(),
+        }
+    }
+
+    /// Every file with one of the contexts gets the new entries, so that a file that worked on its
+    /// own still does, and a failure to write the next file leaves no context broken.
+    pub(super) fn apply_to(&self, kubeconfig: &mut Kubeconfig) {
+        let names = self.entry_names(kubeconfig);
+        for context in &self.old.names {
+            let entries = json!({
+                "clusters": [{"name": names.cluster, "cluster": self.cluster}],
+                "users": [{"name": names.user, "user": self.user}],
+                "contexts": [context_entry(context, &names)],
+            });
+            kubeconfig.merge_beside_context(context, entries);
+        }
+    }
+
+    /// Reuses an existing entry only if it needs no change, because other contexts may use it.
+    fn entry_names(&self, kubeconfig: &Kubeconfig) -> Names {
+        let is_taken = |list, name: &str, wanted: &Value| {
+            let mut entries = kubeconfig.entries_of_all_files(list);
+            entries.any(|(other, settings)| other == name && normalize(settings) != *wanted)
+        };
+
+        let mut cluster = kubeconfig.available_name(&self.preferred_name, &self.issuer);
+        while is_taken(List::Clusters, &cluster, &self.cluster) {
+            cluster.push_str("-gatepass");
+        }
+
+        let mut user = user_name(&cluster);
+        while is_taken(List::Users, &user, &self.user) {
+            user.push_str("-setup");
+        }
+
+        Names {
+            cluster,
+            user,
+            ..Names::default()
+        }
+    }
+}
+
+/// Removes the members that are null, which `kubectl config` adds when it rewrites an entry.
+fn normalize(settings: &Value) -> Value {
+    let mut normalized = Value::Null;
+    merge(&mut normalized, settings.clone());
+    normalized
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,179 @@
+use std::env::join_paths;
+use std::fs;
+
+use gatepass_client::config::settings::Environment;
+
+use super::*;
+use crate::commands::setup::replace::report::Commands;
+
+const ISSUER: &str = "https://gatepass.example.com";
+
+fn read(files: &[Value]) -> Kubeconfig {
+    let dir = tempfile::tempdir().unwrap();
+    let mut paths = Vec::new();
+    for (index, file) in files.iter().enumerate() {
+        paths.push(dir.path().join(index.to_string()));
+        fs::write(&paths[index], file.to_string()).unwrap();
+    }
+
+    let env = Environment::new([("KUBECONFIG".into(), join_paths(paths).unwrap())]);
+    Kubeconfig::read(None, &env).unwrap()
+}
+
+fn context(name: &str, cluster: &str, user: &str) -> Value {
+    json!({"name": name, "context": {"cluster": cluster, "user": user, "namespace": name}})
+}
+
+/// `prod` and `tunnel` are two routes to one API server.
+fn file(contexts: &[Value]) -> Value {
+    json!({
+        "current-context": "other",
+        "clusters": [
+            {"name": "prod", "cluster": {"server": "https://api"}},
+            {"name": "tunnel", "cluster": {"server": "https://api", "proxy-url": "socks5://p"}},
+        ],
+        "users": [{"name": "oidc", "user": {"exec": {
+            "command": "kubectl",
+            "args": ["oidc-login", "get-token"],
+        }}}],
+        "contexts": contexts,
+    })
+}
+
+/// Switches `name` to an issuer that calls its cluster `prod`, and returns the files.
+fn switch(files: &[Value], name: &str) -> Vec<Value> {
+    let mut kubeconfig = read(files);
+    let old = OldContexts::find(&kubeconfig, name).unwrap();
+    let cluster = json!({
+        "server": ISSUER,
+        "proxy-url": old.proxy_url,
+        "extensions": [{"name": "exec", "extension": {"issuer": ISSUER}}],
+    });
+    let switch = Switch {
+        old,
+        cluster: normalize(&cluster),
+        user: json!({"exec": {"args": ["get-credential", "--issuer", ISSUER]}}),
+        preferred_name: "prod".into(),
+        issuer: ISSUER.into(),
+    };
+
+    switch.apply_to(&mut kubeconfig);
+    let files = kubeconfig.files.into_iter();
+    files.map(|mut file| file.documents.remove(0)).collect()
+}
+
+fn switched(name: &str) -> Value {
+    context(name, "prod-gatepass", "gatepass-prod-gatepass")
+}
+
+#[test]
+fn switches_only_contexts_with_both_entries() {
+    let same_user = context("same-user", "tunnel", "oidc");
+    let same_cluster = context("same-cluster", "prod", "admin");
+    let before = file(&[
+        context("a", "prod", "oidc"),
+        same_user.clone(),
+        same_cluster.clone(),
+        context("b", "prod", "oidc"),
+    ]);
+
+    let after = switch(std::slice::from_ref(&before), "b").remove(0);
+
+    let expected = [switched("a"), same_user, same_cluster, switched("b")];
+    assert_eq!(after["contexts"], json!(expected));
+    assert_eq!(after["current-context"], "other");
+    assert_eq!(after["clusters"][0], before["clusters"][0]);
+    assert_eq!(after["users"][0], before["users"][0]);
+}
+
+#[test]
+fn each_file_with_a_switched_context_works_alone() {
+    let unrelated = json!({"contexts": [context("other", "dev", "dev")]});
+    let hidden = context("a", "prod", "oidc");
+    let before = [
+        unrelated.clone(),
+        json!({"contexts": [context("a", "prod", "oidc")]}),
+        file(&[hidden.clone(), context("b", "prod", "oidc")]),
+    ];
+
+    let after = switch(&before, "a");
+
+    assert_eq!(after[0], unrelated);
+    assert_eq!(after[1]["contexts"], json!([switched("a")]));
+    assert_eq!(after[2]["contexts"], json!([hidden, switched("b")]));
+    for file in after[1..].chunks(1).map(read) {
+        assert_eq!(file.cluster("prod-gatepass").unwrap()["server"], ISSUER);
+        assert!(file.user("gatepass-prod-gatepass").is_some());
+    }
+}
+
+#[test]
+fn each_route_keeps_its_own_proxy() {
+    let before = [file(&[
+        context("office", "prod", "oidc"),
+        context("home", "tunnel", "oidc"),
+    ])];
+
+    for [first, second] in [["office", "home"], ["home", "office"]] {
+        let after = read(&switch(&switch(&before, first), second));
+
+        let cluster_of = |name| OldContexts::find(&after, name).unwrap();
+        assert_eq!(cluster_of("office").server, ISSUER);
+        assert_eq!(cluster_of("office").proxy_url, None);
+        assert_eq!(cluster_of("home").server, ISSUER);
+        assert_eq!(cluster_of("home").proxy_url.unwrap(), "socks5://p");
+    }
+}
+
+#[test]
+fn reuses_an_entry_only_if_it_needs_no_change() {
+    let before = [file(&[
+        context("a", "prod", "oidc"),
+        context("b", "prod", "another-oidc"),
+    ])];
+    let mut files = switch(&before, "a");
+    files[0]["users"][1]["user"]["exec"]["env"] = Value::Null;
+    assert_eq!(switch(&files, "b")[0]["contexts"][1], switched("b"));
+
+    files[0]["users"][1]["user"]["as"] = "admin".into();
+    let after = switch(&files, "b").remove(0);
+
+    assert_eq!(after["users"][1], files[0]["users"][1]);
+    let user = &after["contexts"][1]["context"]["user"];
+    assert_eq!(user, "gatepass-prod-gatepass-setup");
+}
+
+#[test]
+fn suggests_deleting_only_what_no_context_needs() {
+    let commands = Commands {
+        issuer: ISSUER,
+        kubeconfig: None,
+    };
+    let suggestions = [
+        "delete-cluster prod",
+        "delete-user oidc",
+        "oidc-login clean",
+    ];
+
+    for (other, expected) in [
+        (context("other", "dev", "dev"), [true, true, true]),
+        (context("other", "prod", "admin"), [false, true, true]),
+        (context("other", "dev", "oidc"), [true, false, false]),
+        // The first file hides this context, but its own file may be used alone.
+        (context("a", "prod", "oidc"), [false, false, false]),
+    ] {
+        let before = [
+            file(&[context("a", "prod", "oidc")]),
+            json!({"contexts": [other]}),
+        ];
+        let old = OldContexts::find(&read(&before), "a").unwrap();
+
+        let text = commands.after_switch(&old, &read(&switch(&before, "a")));
+
+        assert_eq!(
+            suggestions.map(|command| text.contains(command)),
+            expected,
+            "{text}"
+        );
+    }
+}

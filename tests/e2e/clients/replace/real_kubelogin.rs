@@ -1,0 +1,85 @@
+//! `setup --replace` with int128/kubelogin, at an API server with OIDC flags.
+
+use std::os::unix::fs::symlink;
+
+use harness::client::machine::{Machine, groups};
+use harness::idp::Idp;
+use harness::issuer::IssuerSetup;
+use harness::kubernetes::cluster::Cluster;
+use harness::net::http::free_port;
+use harness::system::paths::kubelogin;
+use harness::system::process::until;
+use serde_json::json;
+
+use super::{DIRS, User, allow_get_namespace, kubelogin_config};
+use crate::assertions::assert_contains;
+
+#[test]
+#[ignore = "tools: needs kubelogin"]
+fn moves_a_user_from_kubelogin() {
+    let dir = DIRS.dir("real-kubelogin");
+    let idp = Idp::start(&dir.join("idp"));
+    idp.set_user("alice", &json!({"groups": ["dev", "oncall"]}));
+    let provider = format!("--oidc-issuer-url={}", idp.issuer);
+    let cluster = Cluster::start_with(
+        &dir.join("cluster"),
+        &[
+            &provider,
+            "--oidc-client-id=kubelogin",
+            &format!("--oidc-ca-file={}", idp.ca_file.display()),
+            "--oidc-username-claim=preferred_username",
+            "--oidc-username-prefix=-",
+            "--oidc-groups-claim=groups",
+        ],
+    );
+    allow_get_namespace(&cluster, "dev", "kube-system");
+    let setup = IssuerSetup::init(&dir.join("issuer"), "prod", &idp);
+    setup.enable_gateway();
+    let issuer = setup.for_cluster(&cluster).serve();
+
+    let machine = Machine::without_desktop(&dir.join("alice"), "alice", &idp, None);
+    symlink(kubelogin(), machine.dir.join("bin/kubectl-oidc_login")).expect("a new directory");
+    let alice = User::at(machine, &issuer);
+    let port = free_port();
+    let arguments = [
+        provider.as_str(),
+        "--oidc-client-id=kubelogin",
+        "--oidc-extra-scope=profile,groups",
+        &format!("--oidc-redirect-url=http://127.0.0.1:{port}/callback"),
+        &format!("--listen-address=127.0.0.1:{port}"),
+        &format!("--certificate-authority={}", idp.ca_file.display()),
+        "--browser-command=browser",
+    ];
+    let use_kubelogin = |more_arguments: &[&str]| {
+        let mut config = kubelogin_config(&cluster, &[&arguments, more_arguments].concat());
+        config["contexts"].as_array_mut().expect("a list").pop();
+        alice.machine.write_kubeconfig(&config);
+    };
+
+    // The provider refuses a secret from a public client.
+    use_kubelogin(&["--oidc-client-secret=wrong"]);
+    let messages = alice.replace().expect_ok().stderr;
+    assert_contains(&messages, "refuses kubelogin's client");
+
+    use_kubelogin(&[]);
+    until("the API server has fetched the provider's keys", || {
+        alice.machine.kubectl(&["auth", "whoami"]).ok
+    });
+    let messages = alice.replace().expect_ok().stderr;
+    assert_contains(&messages, "with both kubelogin and Gatepass");
+    assert_contains(&messages, "kube-system has the same UID");
+    let url = &issuer.url;
+    assert_eq!(alice.view("billing"), format!("{url} bills get-credential"));
+
+    // Only the printed commands delete kubelogin's entries and tokens.
+    let cache = alice.machine.dir.join("home/.kube/cache/oidc-login");
+    assert!(cache.exists());
+    alice.run_printed(&messages, "delete-");
+    alice.run_printed(&messages, "clean");
+    assert!(!cache.exists());
+    assert!(!alice.kubeconfig_text().contains("oidc-login"));
+
+    let user = alice.machine.whoami();
+    assert_eq!(user["username"], "alice");
+    assert_eq!(groups(&user), ["dev", "oncall", "system:authenticated"]);
+}
