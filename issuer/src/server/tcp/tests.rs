@@ -49,7 +49,9 @@ impl Download {
     }
 
     async fn read(&mut self, len: usize) {
-        self.client.read_exact(&mut vec![0; len]).await.unwrap();
+        let mut bytes = vec![0; len];
+        let read = timeout(TEST_TIMEOUT, self.client.read_exact(&mut bytes)).await;
+        read.expect("the kernel holds so much data").unwrap();
     }
 }
 
