@@ -90,7 +90,11 @@ const actions = {
       findings.push(...violations.map(({ id, nodes }) => `${colorScheme} ${device}: ${id} at ${nodes[0].html}`));
       if (await page.evaluate('document.documentElement.scrollWidth > innerWidth'))
         findings.push(`too wide for a ${device}`);
-      if (await page.evaluate('[...document.querySelectorAll("section.table")].some((t) => t.scrollWidth > t.clientWidth)'))
+      if (
+        await page.evaluate(
+          '[...document.querySelectorAll("section.table")].some((t) => t.scrollWidth > t.clientWidth)',
+        )
+      )
         findings.push(`a table scrolls on a ${device}`);
       await page.screenshot({ path: `${prefix}-${colorScheme}-${device}.png`, fullPage: true, caret: 'initial' });
     }
