@@ -17,5 +17,6 @@ mod release;
 mod rotation;
 mod routes;
 mod trial;
+mod tutorial;
 mod userlands;
-mod values;
+pub(crate) mod values;

@@ -10,7 +10,6 @@ use std::fs;
 use data_encoding::BASE64;
 use harness::client::machine::Machine;
 use harness::issuer::setup_command;
-use harness::net::addresses::node_address;
 use harness::system::markdown::{code_blocks, steps};
 use harness::system::process::until;
 use harness::system::test_dirs::TestDirs;
@@ -18,6 +17,7 @@ use installation::{Installation, in_terminal, upgrade_commands};
 use serde_json::{Value, json};
 
 use crate::deploy::manual::{BY_HAND_PAGE, VALUES_FILE, block_with};
+use crate::deploy::values::checklist_values;
 
 static DIRS: TestDirs = TestDirs::new("life_cycle");
 
@@ -40,6 +40,7 @@ fn documented_procedures_keep_access_intact() {
     reinstall(&installation);
     back_up_uninstall_and_restore(&installation);
     delete_the_secret(&installation);
+    follow_the_checklist(&installation);
 
     // This comes last, because `check` then warns for a day.
     install_unusable_keys(&installation);
@@ -51,25 +52,27 @@ fn decode(base64: &Value) -> String {
 }
 
 fn install(installation: &Installation) {
-    let [install, bind, _] = steps("docs/quick-start.md", "## Install with Helm");
-    installation.run_only_once(&install, "still in use");
-    installation.run_only_once(&bind, "already exists");
-    assert!(installation.check().contains("the gateway has no kit"));
+    let example = |text| installation.example("docs/quick-start.md", text);
+    for (text, refusal) in [
+        ("helm install", "still in use"),
+        ("clusterrolebinding", "already exists"),
+    ] {
+        let step = example(text);
+        step.assert_output(&installation.run_only_once(&step.command, refusal));
+    }
+
+    // The test's node has no load balancer.
+    let service = example("get service").replace("LoadBalancer", "NodePort");
+    installation.follow(&service.replace("203.0.113.7", "<none>"));
+
+    example("check --online").assert_output(&installation.check());
     installation.set_up_users();
 }
 
 fn set_up_break_glass(installation: &mut Installation) {
     installation
         .run("for name in alice bob carol; do ssh-keygen -q -t ed25519 -N '' -f $name; done");
-    let blocks = code_blocks("docs/break-glass.md", "console").join("\n");
-    let init = blocks
-        .lines()
-        .find(|line| line.contains("break-glass init --threshold"));
-    let init = init
-        .expect("the page creates a kit")
-        .replace("$ ", "")
-        .replace("age1…", "alice.pub")
-        .replace("age1yubikey1…", "carol.pub");
+    let init = block_with("docs/break-glass.md", "break-glass init");
 
     installation.add_kit(&init);
     let refusal = in_terminal(&installation.operator, &format!("! {init}"));
@@ -175,9 +178,7 @@ fn replace_serving_ca(installation: &mut Installation) {
     installation.assert_guarantees("trusting both serving CAs");
 
     let old_kit = installation.run("ls $XDG_CONFIG_HOME/gatepass/break-glass/*.kit");
-    let new_kit = new_kit
-        .replace("https://gatepass.example.com", &installation.url)
-        .replace("gatepass.example.com", &node_address());
+    let new_kit = new_kit.replace("https://gatepass.example.com", &installation.url);
     installation.add_kit(&new_kit);
     let report = installation
         .operator
@@ -338,7 +339,7 @@ fn uninstall(installation: &Installation) {
         steps::<3>("docs/uninstalling.md", "## Remove Gatepass");
     let laptop = Machine::without_desktop(&DIRS.dir("laptop"), "erin", &installation.idp, None);
     in_terminal(&laptop, setup_command(&installation.check()));
-    in_terminal(&laptop, &clean_up_laptop.replace("prod", &node_address()));
+    in_terminal(&laptop, &clean_up_laptop);
 
     // The steps must also clean up after this mistake, which makes Helm forget the release.
     installation.run("kubectl delete namespace gatepass");
@@ -368,6 +369,58 @@ fn delete_the_secret(installation: &Installation) {
     until("a replica restores the keys", || {
         installation.keys() == keys
     });
+}
+
+fn follow_the_checklist(installation: &Installation) {
+    let example = |text| installation.example("docs/production-checklist.md", text);
+
+    // `can-i` exits with 1 when its answer is no.
+    let can_i = example("auth can-i");
+    let answers = installation.try_run(&format!("set +e\n{}", can_i.command));
+    can_i.assert_output(&answers.stdout);
+    installation.follow(&example("label namespace"));
+
+    let production = checklist_values("keyRotation:");
+    installation.edit_values(|values| {
+        for key in ["replicas", "priority", "keyRotation", "gateway", "sudo"] {
+            values[key] = production[key].clone();
+        }
+    });
+    let upgrade = example("helm upgrade");
+    let output = installation.run(&upgrade.command);
+    installation
+        .example("docs/quick-start.md", "helm upgrade")
+        .assert_output(&output);
+    // The first check may have run while the old pods were stopping.
+    upgrade.assert_output(&(output + &installation.check()));
+    installation.assert_guarantees("the production values");
+
+    // The operator's own kubeconfig has the context `prod`.
+    let own_kubeconfig = installation.operator.dir.join("kubeconfig");
+    let audit = example("audit.jsonl").replace("alice", "bob");
+    let commands = format!(
+        "KUBECONFIG+=':{}'\n{}",
+        own_kubeconfig.display(),
+        audit.command
+    );
+    audit.assert_output(&installation.run(&commands));
+    query_the_audit_log(installation);
+
+    installation.follow(&example("The backup is complete"));
+}
+
+/// Runs the other pages' queries of `audit.jsonl`, which has bob's login and emergency session.
+fn query_the_audit_log(installation: &Installation) {
+    let approvals = installation.example("docs/break-glass.md", "grant.holders");
+    installation.follow(&approvals.replace(
+        "alice  bob,carol  IdP down, ticket 4711",
+        "bob  alice,bob  test",
+    ));
+
+    let commands = block_with("docs/revocation.md", "revoke --uid").replace("alice", "bob");
+    let (find_uid, block_uid) = commands.split_once('\n').expect("two commands");
+    let block_uid = block_uid.replace("UID", &format!("\"$({find_uid})\""));
+    installation.run(&format!("{block_uid} --dry-run"));
 }
 
 fn install_unusable_keys(installation: &Installation) {

@@ -2,6 +2,7 @@
 //! directories.
 
 pub mod clock;
+pub mod example;
 pub mod kernel_keyring;
 pub mod leaks;
 pub mod markdown;

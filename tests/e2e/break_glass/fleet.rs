@@ -110,7 +110,7 @@ fn present(
 /// Runs the manual's query for the sessions that have no `break-glass.granted` record.
 fn sessions_without_evidence(issuer: &Issuer) -> String {
     let mut blocks = code_blocks("docs/break-glass.md", "sh").into_iter();
-    let query = blocks.find(|block| block.starts_with("jq "));
+    let query = blocks.find(|block| block.contains("authMethod"));
     let mut shell = Command::new("sh");
     let output = shell
         .args(["-c", &query.expect("a query")])

@@ -15,6 +15,7 @@ use harness::kubernetes::node::Node;
 use harness::net::addresses::{host_address, node_address};
 use harness::net::http::free_port;
 use harness::net::pki::TestCa;
+use harness::system::example::Example;
 use harness::system::markdown::{code_blocks, steps};
 use harness::system::paths::{control_plane, root};
 use harness::system::process::{ManagedProcess, StopSignal, combined_output, until};
@@ -75,7 +76,8 @@ pub(crate) fn set_up_user(
 fn quick_start_gives_users_access() {
     let release = prepare("gatepass", 30_440);
     let [install_command, bind_command, check_command] =
-        &steps("docs/quick-start.md", "## Install with Helm");
+        &["helm install", "clusterrolebinding", "check --online"]
+            .map(|text| block_with("docs/quick-start.md", text));
     let values_file = write_quick_start_values(&DIRS.dir("quick-start"));
     let install_command = install_command.replace(VALUES_FILE, &values_file.display().to_string());
     let notes = release.shell(&format!("{install_command} {}", release.values()));
@@ -103,10 +105,10 @@ fn quick_start_gives_users_access() {
     assert_eq!(user["username"], "alice");
     assert_eq!(groups(&user), ["dev", "ops", "system:authenticated"]);
 
-    let [grant_access] = &steps("docs/quick-start.md", "## Grant access to a namespace");
+    let grant_access = Example::find("docs/quick-start.md", "auth can-i");
     let [create_admin_role, _] = &steps("docs/direct-mode.md", "## Elevated access without sudo");
     let [lend] = &steps("docs/lend.md", "## Run a program");
-    assert!(release.shell(grant_access).ends_with("yes\n"));
+    grant_access.assert_output(&release.shell(&grant_access.command));
     release.shell(create_admin_role);
     let get_secrets = ["get", "secrets", "--namespace=kube-system"];
     alice.kubectl(&get_secrets).expect_refused(&["forbidden"]);

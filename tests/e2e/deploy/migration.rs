@@ -15,13 +15,13 @@ use harness::issuer::exchange::ManualLogin;
 use harness::issuer::{Issuer, IssuerSetup};
 use harness::kubernetes::cluster::Cluster;
 use harness::system::clock::unix_time;
+use harness::system::example::Example;
 use harness::system::panics::CheckedOutput as _;
 use harness::system::paths::{binary, control_plane};
 use harness::system::process::{combined_output, until};
 use harness::system::test_dirs::TestDirs;
 use serde_json::{Value, json};
 
-use super::manual::block_with;
 use super::values::Rendered;
 use crate::assertions::assert_contains;
 
@@ -218,8 +218,8 @@ impl Migration {
 
     /// Runs `whois` on the guide's claims of an outsider.
     fn assert_documented_outsider_is_refused(&self) {
-        let command = block_with(guide::PAGE, "whois");
-        let claims = command.split('\'').nth(1).expect("quoted claims");
+        let example = Example::find(guide::PAGE, "whois");
+        let claims = example.command.split('\'').nth(1).expect("quoted claims");
         let claims_file = self.dir.join("claims.json");
         fs::write(&claims_file, claims).expect("the test directory is writable");
 
@@ -229,7 +229,7 @@ impl Migration {
             .checked_output();
 
         assert!(!output.status.success());
-        assert_contains(&combined_output(&output), "rejected: the claim `hd`");
+        example.assert_output(&combined_output(&output));
     }
 }
 
@@ -331,6 +331,20 @@ fn pasted_configuration_keeps_identities_and_refusals() {
         ("no-name", Refused("no claim `preferred_username`")),
         ("distributed", Refused("too many groups")),
     ]);
+}
+
+#[test]
+fn example_values_follow_from_the_table_of_flags() {
+    let idp = Idp::start(&DIRS.dir("example"));
+    let (flags, shown) = guide::flags_example();
+    let flags = flags.iter().filter_map(|flag| flag.split_once('='));
+
+    let mut values = guide::values_for_flags(&idp, &flags.collect(), &[]);
+
+    // The example has a public CA, and the scopes are a later step.
+    let settings = values["idp"].as_object_mut().expect("a map");
+    settings.retain(|key, _| key != "ca" && key != "scopes");
+    assert_eq!(values, shown);
 }
 
 #[test]

@@ -7,6 +7,7 @@ use std::process::Command;
 
 use harness::idp::{Idp, Keycloak, Provider};
 use harness::kubernetes::cluster::Cluster;
+use harness::system::example::Example;
 use harness::system::panics::CheckedOutput as _;
 use harness::system::paths::{asset, binary, control_plane, controller_manager, program, root};
 use harness::system::process::{ManagedProcess, StopSignal, combined_output, until};
@@ -28,6 +29,13 @@ const ADMIN_KUBECONFIG: &str = "gatepass-trial/admin.kubeconfig";
 
 fn step(text: &str) -> String {
     block_with("docs/quick-start.md", text)
+}
+
+/// Asserts that a step printed what the page shows, where Keycloak's group is `/dev`.
+#[track_caller]
+fn assert_shown(text: &str, output: &str) {
+    let example = Example::find("docs/quick-start.md", text);
+    example.replace("O = dev", "O = /dev").assert_output(output);
 }
 
 fn start_command(idp: &str) -> String {
@@ -194,6 +202,7 @@ fn trial_logs_in_and_removes_itself() {
     let output = alice.run(&format!(
         "{start} --client-setting 'scopes: [openid, profile]' --client-setting 'flows: [browser]'"
     ));
+    assert_shown(START, &output);
     assert_eq!(alice.running_issuers(), 1);
     alice.run("grep '^      scopes:' gatepass-trial/issuer/issuer.yaml");
 
@@ -202,11 +211,8 @@ fn trial_logs_in_and_removes_itself() {
         "set -eo pipefail\n{export}\n{setup} --yes\n{get_pods}\n{}",
         step("openssl x509")
     ));
-    for expected in [
-        "No resources found",
-        "[/dev system:authenticated]",
-        "CN = alice, O = /dev, O = gatepass:session:",
-    ] {
+    assert_shown("openssl x509", &output);
+    for expected in ["No resources found", "[/dev system:authenticated]"] {
         assert!(output.contains(expected), "{expected}: {output}");
     }
 
@@ -214,13 +220,14 @@ fn trial_logs_in_and_removes_itself() {
     watch.wait_for("kube-system");
     cluster.admin_ok(&["create", "namespace", "watched"]);
     watch.wait_for("watched");
-    alice.run(&with_group_path(step("revoke --group")));
+    let output = alice.run(&with_group_path(step("revoke --group")));
+    assert_shown("revoke --group", &output);
     watch.finish();
 
     let url = alice.run("cat gatepass-trial/url");
     let find_in_state = format!("grep -rF {} .local/state", url.trim());
     alice.run(&find_in_state);
-    alice.run(&step(REMOVE));
+    assert_shown(REMOVE, &alice.run(&step(REMOVE)));
     alice.is_refused(&find_in_state);
     assert_eq!(gatepass_objects(&cluster), [""; 0]);
     assert_eq!(alice.running_issuers(), 0);

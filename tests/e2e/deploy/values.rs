@@ -588,7 +588,32 @@ fn production_values_take_effect() {
     assert_eq!(config["keyRotation"]["interval"], "90d");
     assert_eq!(config["gateway"]["streams"]["requireRenewal"], true);
     assert_eq!(rendered.get("Deployment")["spec"]["replicas"], 2);
-    assert!(rendered.get("PrometheusRule").is_object());
+    // Helm could not install this kind without the Prometheus operator.
+    assert!(rendered.get("PrometheusRule").is_null());
+
+    let mut shown = checklist_values("keyRotation:");
+    for commented_out in ["service", "sudo", "breakGlass"] {
+        shown.as_object_mut().expect("a map").remove(commented_out);
+    }
+    assert_eq!(shown, values);
+}
+
+#[test]
+#[ignore = "chart: needs Helm"]
+fn checklist_values_load_the_alerts() {
+    let rendered = Rendered::new(&checklist_values("monitoring:"));
+
+    for kind in ["PodMonitor", "PrometheusRule"] {
+        let labels = &rendered.get(kind)["metadata"]["labels"];
+        assert_eq!(labels["release"], "kube-prometheus-stack");
+    }
+}
+
+/// The first values in the production checklist that contain `text`.
+pub(crate) fn checklist_values(text: &str) -> Value {
+    let mut blocks = code_blocks("docs/production-checklist.md", "yaml").into_iter();
+    let block = blocks.find(|block| block.contains(text)).expect(text);
+    serde_saphyr::from_str(&block).expect("YAML")
 }
 
 #[test]

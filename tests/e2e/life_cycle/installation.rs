@@ -10,6 +10,7 @@ use harness::idp::Idp;
 use harness::issuer::setup_command;
 use harness::kubernetes::node::{ISSUER_IMAGE, Node};
 use harness::net::addresses::node_address;
+use harness::system::example::Example;
 use harness::system::markdown::code_blocks;
 use harness::system::paths::{helm4, root};
 use harness::system::process::{until, write_atomically};
@@ -107,11 +108,25 @@ impl Installation {
         self.run(commands)
     }
 
-    /// Runs commands that must refuse to be repeated.
+    /// Runs commands that must refuse to be repeated, and returns the output of their first run.
     #[track_caller]
-    pub(super) fn run_only_once(&self, commands: &str, refusal: &str) {
-        self.run(commands);
+    pub(super) fn run_only_once(&self, commands: &str, refusal: &str) -> String {
+        let output = self.run(commands);
         self.try_run(commands).expect_refused(&[refusal]);
+        output
+    }
+
+    /// Returns a page's command and output, with this installation's URLs.
+    pub(super) fn example(&self, page: &str, text: &str) -> Example {
+        Example::find(page, text)
+            .replace("https://gatepass.example.com", &self.url)
+            .replace("https://idp.example.com", &self.idp.issuer)
+    }
+
+    /// Runs an example's command, and compares its output with the page's.
+    #[track_caller]
+    pub(super) fn follow(&self, example: &Example) {
+        example.assert_output(&self.run(&example.command));
     }
 
     pub(super) fn get(&self, objects: &str) -> Value {

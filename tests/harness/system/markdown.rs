@@ -23,6 +23,24 @@ pub fn steps<const N: usize>(document: &str, heading: &str) -> [String; N] {
     commands.try_into().expect(heading)
 }
 
+/// Returns the first shell block that contains `text`, and the `text` block right below it.
+pub fn command_and_output(document: &str, text: &str) -> (String, String) {
+    let page = read(document);
+    let mut blocks = page
+        .split("\n```sh\n")
+        .skip(1)
+        .filter_map(|rest| rest.split_once("\n```\n"));
+    let (command, rest) = blocks
+        .find(|(command, _)| command.contains(text))
+        .expect(text);
+
+    let output = rest
+        .strip_prefix("\n```text\n")
+        .and_then(|rest| rest.split_once("\n```"));
+    let (output, _) = output.unwrap_or_else(|| panic!("{document} shows no output for: {command}"));
+    (command.to_owned(), output.to_owned())
+}
+
 fn read(document: &str) -> String {
     std::fs::read_to_string(root().join(document)).expect(document)
 }

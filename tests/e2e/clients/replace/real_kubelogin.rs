@@ -1,18 +1,24 @@
 //! `setup --replace` with int128/kubelogin, at an API server with OIDC flags.
 
+use std::fs;
 use std::os::unix::fs::symlink;
 
+use harness::break_glass::quorum::YES;
 use harness::client::machine::{Machine, groups};
 use harness::idp::Idp;
 use harness::issuer::IssuerSetup;
 use harness::kubernetes::cluster::Cluster;
 use harness::net::http::free_port;
+use harness::system::example::Example;
 use harness::system::paths::kubelogin;
 use harness::system::process::until;
+use harness::system::terminal::Terminal;
 use serde_json::json;
 
 use super::{DIRS, User, allow_get_namespace, kubelogin_config};
 use crate::assertions::assert_contains;
+
+const GUIDE: &str = "docs/migrating-from-kubelogin.md";
 
 #[test]
 #[ignore = "tools: needs kubelogin"]
@@ -65,11 +71,21 @@ fn moves_a_user_from_kubelogin() {
     until("the API server has fetched the provider's keys", || {
         alice.machine.kubectl(&["auth", "whoami"]).ok
     });
-    let messages = alice.replace().expect_ok().stderr;
-    assert_contains(&messages, "with both kubelogin and Gatepass");
-    assert_contains(&messages, "kube-system has the same UID");
+    alice.config(&["rename-context", "billing", "prod-shop"]);
+    let messages = switch_as_the_guide_shows(&alice);
+    assert_contains(&messages, "both reach the same cluster");
     let url = &issuer.url;
-    assert_eq!(alice.view("billing"), format!("{url} bills get-credential"));
+    assert_eq!(
+        alice.view("prod-shop"),
+        format!("{url} bills get-credential")
+    );
+
+    // The shared API server has no OIDC flags, as after the guide's last step.
+    let old_kubeconfig = kubelogin_config(DIRS.shared_cluster(), &arguments).to_string();
+    let backup = alice.machine.dir.join("home/.kube/config.before-gatepass");
+    fs::write(backup, old_kubeconfig).expect("kubelogin has created the directory");
+    let old_way = Example::find(GUIDE, "before-gatepass");
+    old_way.assert_output(&run_in_terminal(&alice, &format!("! {}", old_way.command)));
 
     // Only the printed commands delete kubelogin's entries and tokens.
     let cache = alice.machine.dir.join("home/.kube/cache/oidc-login");
@@ -82,4 +98,20 @@ fn moves_a_user_from_kubelogin() {
     let user = alice.machine.whoami();
     assert_eq!(user["username"], "alice");
     assert_eq!(groups(&user), ["dev", "oncall", "system:authenticated"]);
+}
+
+fn switch_as_the_guide_shows(user: &User<'_>) -> String {
+    let example = Example::find(GUIDE, "--replace")
+        .replace("https://gatepass.example.com", &user.issuer.url)
+        .replace("--ca-hash sha256:…", "");
+
+    let messages = run_in_terminal(user, &example.command);
+
+    example.assert_output(&messages);
+    messages
+}
+
+fn run_in_terminal(user: &User<'_>, command: &str) -> String {
+    let terminal = Terminal::start(user.machine.command("sh").args(["-c", command]));
+    terminal.answer_prompts(&[YES]).expect_ok().output
 }

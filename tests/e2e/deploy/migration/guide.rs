@@ -81,11 +81,22 @@ pub(super) fn values_for_entry(mut entry: Value, extra_scopes: &[&str]) -> Value
 
 /// The guide's values with a complete entry.
 pub(super) fn complete_example(issuer: &str, ca: &str) -> Value {
-    let example = code_blocks(PAGE, "yaml")[0]
+    let example = yaml_block_with("authentication:")
         .replace("https://idp.example.com", issuer)
         .replace("YOUR-SCOPES", "email, groups")
         .replace("CA-FILE-CONTENTS", &ca.replace('\n', "\n          "));
     yaml(&example)
+}
+
+/// The flags of the guide's example, and the values that it gives for them.
+pub(super) fn flags_example() -> (Vec<String>, Value) {
+    let flags = serde_saphyr::from_str(&yaml_block_with("- --oidc-")).expect("a list");
+    (flags, yaml(&yaml_block_with("usernameClaim:")))
+}
+
+fn yaml_block_with(text: &str) -> String {
+    let mut blocks = code_blocks(PAGE, "yaml").into_iter();
+    blocks.find(|block| block.contains(text)).expect(text)
 }
 
 fn scopes(extra_scopes: &[&str]) -> Option<Value> {
