@@ -173,7 +173,9 @@ fn terminal_gets_summaries_that_a_pipe_does_not() {
         &shown(&format!("kubectl-gatepass status {admin} | cat")),
         "kubectl get pods --kubeconfig=",
     );
-    assert_contains(&shown("kubectl get --raw /api"), "logged in as alice\n");
+    let login = shown("kubectl get --raw /api");
+    assert_contains(&login, "log in to cluster summaries with your browser\n");
+    assert_contains(&login, "logged in as alice\n");
     assert_contains(
         &shown("kubectl-gatepass logout"),
         "\n  the session is revoked",

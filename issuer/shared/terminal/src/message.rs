@@ -2,8 +2,10 @@
 
 use crate::{Screen, display_width};
 
-/// A line with this indentation is preformatted, as in Markdown.
-const PREFORMATTED: &str = "    ";
+/// A line with at least this indentation is preformatted, as in Markdown.
+const PREFORMATTED_INDENT: usize = 4;
+/// The exception: a further line of a hint, which is aligned with the text of the first.
+const HINT_INDENT: usize = "  next: ".len();
 /// The widest name of a `name  value` row, including the gap that follows it.
 const MAX_NAME_WIDTH: usize = 24;
 /// The words that tell a command from a sentence about kubectl.
@@ -16,8 +18,7 @@ impl Screen {
     /// never split, and a command that follows a colon gets a line of its own.
     pub fn wrap_message(self, message: &str) -> String {
         let lines = message.split('\n').map(|line| {
-            let is_table_row = !line.starts_with(' ') && line.contains("   ");
-            if self.fits(display_width(line)) || line.starts_with(PREFORMATTED) || is_table_row {
+            if self.fits(display_width(line)) || is_preformatted(line) {
                 return line.to_owned();
             }
             self.wrap_message_line(line)
@@ -60,6 +61,14 @@ impl Screen {
             lines.push(current);
         }
         lines.join("\n")
+    }
+}
+
+fn is_preformatted(line: &str) -> bool {
+    match line.len() - line.trim_start_matches(' ').len() {
+        // A row of a table.
+        0 => line.contains("   "),
+        indent => indent >= PREFORMATTED_INDENT && indent != HINT_INDENT,
     }
 }
 
@@ -204,6 +213,19 @@ mod tests {
                 "     holder a share",
                 "  URL   https://a.example.com",
                 "        (a CA)",
+            ]
+        );
+    }
+
+    #[test]
+    fn wraps_further_lines_of_a_hint() {
+        assert_eq!(
+            wrap(20, "  next: try again\n        or use another kubeconfig"),
+            [
+                "  next: try again",
+                "        or use",
+                "        another",
+                "        kubeconfig"
             ]
         );
     }

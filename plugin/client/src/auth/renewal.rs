@@ -21,7 +21,7 @@ use crate::os::files::LockGuard;
 use crate::session::Session;
 use crate::text::hints::login_command;
 
-const NO_SESSION: &str = "you are not logged in";
+pub(super) const NO_SESSION: &str = "you are not logged in";
 
 /// Renews and stores the credential. `held_lock` is the guard from
 /// [`AuthContext::lock_credential`], if the caller already has it.

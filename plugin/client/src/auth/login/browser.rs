@@ -20,6 +20,7 @@ use url::Url;
 use super::{FlowInput, LoginOptions, opens_browser};
 use crate::auth::attempts::Stage;
 use crate::auth::context::AuthContext;
+use crate::auth::renewal::NO_SESSION;
 use crate::config::trusted_issuers::TrustedIssuer;
 use crate::error::Error;
 use crate::oidc::ErrorKind;
@@ -182,6 +183,8 @@ fn announce(
         return None;
     }
 
+    // The most common reason says nothing new, and the line would not fit 80 columns with it.
+    let title = title.trim_end_matches(&format!(" ({NO_SESSION})"));
     ctx.say(&format!("{title} with your browser"));
     Some(format!("  {FALLBACK}{steps}"))
 }

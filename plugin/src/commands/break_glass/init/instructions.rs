@@ -17,7 +17,9 @@ pub(super) fn next_steps(kit: &Kit, is_for_gateway: bool, files: &[(PathBuf, Str
         .iter()
         .map(|(path, _)| format!("       {}", escape::path(path)))
         .collect();
-    let reachability = Screen::stderr().unwrap_or_default().wrap(
+    // Messages are wrapped, except for their deeply indented lines.
+    let screen = Screen::stderr().unwrap_or_default();
+    let reachability = screen.wrap(
         "     Holders must be able to reach their share file and its key while your identity \
          provider is down.",
         5,
@@ -81,10 +83,10 @@ pub(super) fn next_steps(kit: &Kit, is_for_gateway: bool, files: &[(PathBuf, Str
         .map(|(step, number)| format!("  {number}. {step}"))
         .collect();
     format!(
-        "\nCreated the kit for {} in {kit_arg}. These verification words identify it:\n\n    {}\n\n\
+        "\nCreated the kit for {} in {kit_arg}. These verification words identify it:\n\n{}\n\n\
          Next steps:\n{}",
         Escaped(&kit.payload().cluster),
-        kit.words(),
+        screen.wrap(&format!("    {}", kit.words()), 4),
         steps.join("\n")
     )
 }
