@@ -161,5 +161,6 @@ impl AsyncWrite for ClientStream {
     }
 }
 
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests;
