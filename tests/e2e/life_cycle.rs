@@ -62,8 +62,11 @@ fn install(installation: &Installation) {
     }
 
     // The test's node has no load balancer.
-    let service = example("get service").replace("LoadBalancer", "NodePort");
-    installation.follow(&service.replace("203.0.113.7", "<none>"));
+    let service = example("get service")
+        .replace("LoadBalancer", "NodePort")
+        .replace("203.0.113.7", "<none>")
+        .replace("443:", "30443:");
+    installation.follow(&service);
 
     example("check --online").assert_output(&installation.check());
     installation.set_up_users();

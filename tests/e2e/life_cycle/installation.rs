@@ -151,11 +151,13 @@ impl Installation {
             pods.lines().count() == 2 && pods.lines().all(is_ready)
         });
 
-        // The node opens the port a moment after the pods are ready.
+        // The node opens the port a moment after the pods are ready, and DNS may still list old
+        // ones.
         let check = block_with("docs/quick-start.md", "check --online");
         until("the issuer is reachable", || {
             let output = self.run(&check);
-            (!output.contains("WARNING  issuer")).then_some(output)
+            let warnings = ["WARNING  issuer", "WARNING  replicas"];
+            (!warnings.iter().any(|text| output.contains(text))).then_some(output)
         })
     }
 
