@@ -29,7 +29,7 @@ pub(crate) struct SocketRoom(AtomicI64);
 
 impl SocketRoom {
     pub(crate) fn new(sample: Option<SocketMemory>) -> Self {
-        Self(AtomicI64::new(room_in(sample)))
+        Self(AtomicI64::new(sample.map_or(i64::MAX, room_in)))
     }
 
     /// Returns a room that a task keeps up to date until it is dropped.
@@ -46,8 +46,12 @@ impl SocketRoom {
         room
     }
 
+    /// A missing sample changes nothing. An overloaded replica may have no file descriptor left for
+    /// reading its cgroup.
     pub(crate) fn update(&self, sample: Option<SocketMemory>) {
-        self.0.store(room_in(sample), Ordering::Relaxed);
+        if let Some(memory) = sample {
+            self.0.store(room_in(memory), Ordering::Relaxed);
+        }
     }
 
     /// Counts a write as unsent until the next sample, so that a burst cannot outrun the samples.
@@ -60,10 +64,8 @@ impl SocketRoom {
     }
 }
 
-fn room_in(sample: Option<SocketMemory>) -> i64 {
-    sample.map_or(i64::MAX, |memory| {
-        memory.free / FREE_MEMORY_DIVISOR - memory.held
-    })
+fn room_in(memory: SocketMemory) -> i64 {
+    memory.free / FREE_MEMORY_DIVISOR - memory.held
 }
 
 #[cfg(test)]
@@ -101,6 +103,13 @@ mod tests {
         let room = SocketRoom::new(None);
         room.record_write(u32::MAX as usize);
         assert!(!room.is_exhausted());
+    }
+
+    #[test]
+    fn stays_exhausted_if_a_sample_fails() {
+        let room = SocketRoom::new(sample(101, 800));
+        room.update(None);
+        assert!(room.is_exhausted());
     }
 
     #[tokio::test(start_paused = true)]

@@ -13,7 +13,9 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
+use rustix::net::sockopt::socket_send_buffer_size;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::task::coop;
@@ -23,11 +25,13 @@ use crate::memory::SocketRoom;
 
 /// Half of the shortest stall that is shed.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+const MIN_UNSENT_LIMIT: usize = 128 * 1024;
 
 pub(super) struct ClientStream {
     tcp: TcpStream,
     room: Arc<SocketRoom>,
-    has_unsent_limit: bool,
+    /// See [`set_unsent_limit`].
+    unsent_limit: Option<usize>,
     /// When to repeat the write that the kernel has refused.
     retry: Option<Pin<Box<Sleep>>>,
 }
@@ -37,17 +41,42 @@ impl ClientStream {
         Self {
             tcp,
             room,
-            has_unsent_limit: false,
+            unsent_limit: None,
             retry: None,
         }
     }
 
-    fn follow_room(&mut self) {
-        let needs_limit = self.room.is_exhausted();
-        if needs_limit != self.has_unsent_limit {
-            self.has_unsent_limit = needs_limit;
-            let _unsupported = set_unsent_limit(&self.tcp, needs_limit);
+    /// Keeps the limit above the socket's backlog, or a client that lags would get no write until it
+    /// has caught up. Only `unsafe` code could read that backlog. But it is below the size of the
+    /// buffer, and below half of the limit whenever the socket is writable.
+    fn limit_unsent_data(&mut self) -> io::Result<()> {
+        if self.unsent_limit.is_none() {
+            let buffer_size = socket_send_buffer_size(&self.tcp)?;
+            self.change_unsent_limit(Some(buffer_size.max(MIN_UNSENT_LIMIT)))?;
         }
+
+        while let Some(limit) = self.unsent_limit
+            && limit > MIN_UNSENT_LIMIT
+            && self.is_writable()
+        {
+            self.change_unsent_limit(Some((limit / 2).max(MIN_UNSENT_LIMIT)))?;
+        }
+        Ok(())
+    }
+
+    fn change_unsent_limit(&mut self, limit: Option<usize>) -> io::Result<()> {
+        if limit == self.unsent_limit {
+            return Ok(());
+        }
+
+        self.unsent_limit = limit;
+        set_unsent_limit(&self.tcp, limit)
+    }
+
+    /// Asks the kernel, because tokio remembers only its last report.
+    fn is_writable(&self) -> bool {
+        let mut sockets = [PollFd::new(&self.tcp, PollFlags::OUT)];
+        poll(&mut sockets, Some(&Timespec::default())) == Ok(1)
     }
 
     /// Writes to a socket that has not been reported as writable, which tokio does not try.
@@ -72,35 +101,15 @@ impl ClientStream {
 /// Sets or lifts the limit on the data that the kernel holds and has not yet sent. Data in transit
 /// does not count, so this does not limit the data in each round trip.
 #[cfg(target_os = "linux")]
-fn set_unsent_limit(tcp: &TcpStream, is_limited: bool) -> io::Result<()> {
-    use rustix::event::{PollFd, PollFlags, Timespec, poll};
-
-    const MIN_LIMIT: u32 = 128 * 1024;
+fn set_unsent_limit(tcp: &TcpStream, limit: Option<usize>) -> io::Result<()> {
     const KERNEL_DEFAULT: u32 = 0;
 
-    let socket = socket2::SockRef::from(tcp);
-    if !is_limited {
-        return socket.set_tcp_notsent_lowat(KERNEL_DEFAULT);
-    }
-
-    // The limit must be above the socket's backlog, or a client that lags would get no write until
-    // it has caught up. Only `unsafe` code could read that backlog. But it is below the size of the
-    // buffer, and below `limit` if the socket is writable with twice that limit.
-    let buffer_size = socket.send_buffer_size()?;
-    let mut limit = MIN_LIMIT;
-    while (limit as usize) < buffer_size {
-        socket.set_tcp_notsent_lowat(2 * limit)?;
-        let mut writable = [PollFd::new(tcp, PollFlags::OUT)];
-        if poll(&mut writable, Some(&Timespec::default())) == Ok(1) {
-            break;
-        }
-        limit *= 2;
-    }
-    socket.set_tcp_notsent_lowat(limit)
+    let limit = limit.map_or(KERNEL_DEFAULT, |limit| limit as u32);
+    socket2::SockRef::from(tcp).set_tcp_notsent_lowat(limit)
 }
 
 #[cfg(not(target_os = "linux"))]
-fn set_unsent_limit(_tcp: &TcpStream, _is_limited: bool) -> io::Result<()> {
+fn set_unsent_limit(_tcp: &TcpStream, _limit: Option<usize>) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
@@ -134,7 +143,11 @@ impl AsyncWrite for ClientStream {
         context: &mut Context<'_>,
         buffers: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.follow_room();
+        let _unsupported = if self.room.is_exhausted() {
+            self.limit_unsent_data()
+        } else {
+            self.change_unsent_limit(None)
+        };
 
         let mut result = Pin::new(&mut self.tcp).poll_write_vectored(context, buffers);
         // A task that has used up its budget must yield to others, although it could write.

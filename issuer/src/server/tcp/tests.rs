@@ -11,6 +11,10 @@ use crate::memory::SocketMemory;
 const KIB: usize = 1024;
 const CHUNK: [u8; 16 * KIB] = [0; _];
 const FULL: Option<SocketMemory> = Some(SocketMemory { held: 1, free: 0 });
+const PLENTIFUL: Option<SocketMemory> = Some(SocketMemory {
+    held: 0,
+    free: 300 << 20,
+});
 const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Download {
@@ -57,11 +61,7 @@ impl Download {
 
 #[tokio::test]
 async fn kernel_takes_a_burst_for_a_slow_reader_while_there_is_room() {
-    let plentiful = Some(SocketMemory {
-        held: 0,
-        free: 300 << 20,
-    });
-    for sample in [None, plentiful] {
+    for sample in [None, PLENTIFUL] {
         Download::start(sample).await.write(1024 * KIB).await;
     }
 }
@@ -88,7 +88,7 @@ async fn blocked_write_continues_once_there_is_room_again() {
     download.fill();
 
     let room = Arc::clone(&download.server.room);
-    tokio::join!(biased; download.write(1024 * KIB), async { room.update(None) });
+    tokio::join!(biased; download.write(1024 * KIB), async { room.update(PLENTIFUL) });
 }
 
 #[tokio::test]
@@ -115,4 +115,18 @@ async fn new_limit_starts_above_the_backlog_and_at_most_doubles_it() {
 
     download.read(200 * KIB).await;
     download.write(100 * KIB).await;
+}
+
+#[tokio::test]
+async fn limit_falls_once_the_client_has_caught_up() {
+    let mut download = Download::start(None).await;
+    let backlog = download.fill();
+    download.server.room.update(FULL);
+    let backlog = backlog + download.fill();
+
+    download.read(backlog).await;
+    download.write(1).await;
+
+    let taken = download.fill();
+    assert!(taken < 384 * KIB, "{taken} bytes");
 }
