@@ -38,7 +38,7 @@ pub(crate) use change_log::RevocationRecorder;
 pub(crate) use claim::Claim;
 pub(crate) use failure::error_message;
 use failure::remedy;
-use gatepass_api::revocation::KIND;
+use gatepass_api::revocation::{KIND, RevocationSpec};
 use gatepass_core::policy::revocation::RevocationCache;
 use kube::Config;
 use kube::api::ListParams;
@@ -82,8 +82,8 @@ pub struct Store {
     observations: Observations,
     probes: Probes,
     /// A logout holds one of these locks while it checks the limit and writes. All logouts of one
-    /// user take the same lock.
-    logout_locks: [tokio::sync::Mutex<()>; 32],
+    /// user take the same lock. Each holds the last revocation that was written under it.
+    logout_locks: [tokio::sync::Mutex<Option<RevocationSpec>>; 32],
     /// Varies the delay before a retry.
     jitter: Mutex<Box<dyn Rng + Send>>,
 }

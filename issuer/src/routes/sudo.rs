@@ -35,6 +35,7 @@ const DAY: Duration = Duration::from_hours(24);
 const STORAGE_TIMEOUT: Duration = Duration::from_secs(18);
 
 /// The time at which a call stops waiting for the API server.
+#[derive(Clone, Copy)]
 pub(super) struct Deadline(Instant);
 
 impl Deadline {
@@ -100,27 +101,34 @@ pub(super) async fn wait(
     let requests = &app.store.sudo_requests;
     let cluster = &context.config.cluster;
 
+    let deadline = Deadline::start();
     let wait_and_reread = async {
         let body = strict_json::parse_object(&context.body).unwrap_or_default();
         let ticket = body
             .get("ticket")
             .and_then(|ticket| cluster.decode_with_mac(MacDomain::SudoTicket, ticket.as_str()?));
         let (id, session): (String, String) = ticket.ok_or(Error::NotFound)?;
-        let stored = requests.get(&id, cluster).await?;
+        let stored = deadline.read(requests.get(&id, cluster)).await?;
         // Compare the session too. The ID is only a short hash of the request, so an attacker could
         // craft a request with the same ID as another user's, and use its ticket to read that
         // user's request.
         if stored.request.terms().session != session {
             return Err(Error::NotFound.into());
         }
-        if to_api_request(&app, cluster, &stored.request)?.state == sudo::State::Waiting {
-            requests.wait_for_change(&stored).await?;
-        }
-        to_api_request(&app, cluster, &requests.get(&id, cluster).await?.request)
+
+        let first_state = to_api_request(&app, cluster, &stored.request)?;
+        let reread = async {
+            if first_state.state == sudo::State::Waiting {
+                requests.wait_for_change(&stored).await?;
+            }
+            to_api_request(&app, cluster, &requests.get(&id, cluster).await?.request)
+        };
+        // A slow API server is no reason to refuse: the plugin calls again while it waits.
+        let latest_state = timeout_at(deadline.0, reread).await;
+        latest_state.unwrap_or(Ok(first_state))
     };
 
-    let result = Deadline::start().read(wait_and_reread).await;
-    result.map(Json).map_err(|refusal| {
+    wait_and_reread.await.map(Json).map_err(|refusal| {
         context.refuse(&app, Event::SudoRefused, &AuditContext::default(), refusal)
     })
 }

@@ -17,7 +17,7 @@ use kube::api::{DeleteParams, ListParams, ObjectMeta, PostParams, ResourceExt as
 use kube::core::response::reason::CONFLICT;
 
 use super::error_message;
-use super::hedge::hedged;
+use super::hedge::{CallError as _, hedged};
 use super::object::Object;
 use super::resource::{ResourceClient, WatchChange};
 use crate::kubernetes::lookup::get_if_exists;
@@ -104,8 +104,10 @@ impl SudoRequests {
         );
 
         let parameters = PostParams::default();
-        let created = self.call(|client| client.api.create(&parameters, &object));
-        created.await.map(drop).map_err(to_refusal)
+        let created = self.write(request, cluster, |client| {
+            client.api.create(&parameters, &object)
+        });
+        created.await.map_err(to_refusal)
     }
 
     pub(crate) async fn replace(
@@ -116,9 +118,11 @@ impl SudoRequests {
     ) -> Result<WriteOutcome, Refusal> {
         let object = to_object(new, old.object.metadata, cluster);
         let (id, parameters) = (new.id(), PostParams::default());
-        let replaced = self.call(|client| client.api.replace(&id, &parameters, &object));
+        let replaced = self.write(new, cluster, |client| {
+            client.api.replace(&id, &parameters, &object)
+        });
         match replaced.await {
-            Ok(_) => Ok(WriteOutcome::Done),
+            Ok(()) => Ok(WriteOutcome::Done),
             Err(kube::Error::Api(status)) if status.reason == CONFLICT => {
                 Ok(WriteOutcome::Conflict)
             }
@@ -156,8 +160,31 @@ impl SudoRequests {
         wait_for_newer_generation(&stored.object, changes).await
     }
 
-    /// Makes a [hedged](super::hedge) call. A write takes effect at most once, because it either
-    /// creates a name or replaces a resource version.
+    /// Stores `request`. Of the two attempts, at most one takes effect, because each either creates
+    /// a name or replaces a resource version.
+    async fn write<'a, F: Future<Output = kube::Result<Object>>>(
+        &'a self,
+        request: &RoleRequest,
+        cluster: &Cluster,
+        attempt: impl Fn(&'a ResourceClient) -> F,
+    ) -> kube::Result<()> {
+        let Err(error) = self.call(attempt).await else {
+            return Ok(());
+        };
+
+        // If one attempt is stored but loses its response, the other gets a conflict. The caller
+        // would then grant a role without a notification.
+        let is_conflict = matches!(&error, kube::Error::Api(status) if status.code == 409);
+        if is_conflict || error.is_retryable() {
+            let stored = self.get(&request.id(), cluster).await;
+            if stored.is_ok_and(|stored| stored.request == *request) {
+                return Ok(());
+            }
+        }
+        Err(error)
+    }
+
+    /// Makes a [hedged](super::hedge) call.
     async fn call<'a, T, F: Future<Output = kube::Result<T>>>(
         &'a self,
         attempt: impl Fn(&'a ResourceClient) -> F,

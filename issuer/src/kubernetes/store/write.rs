@@ -55,22 +55,26 @@ impl Store {
 
         // A repeated logout of the same session creates no new object, so the limit does not apply.
         let is_new = || self.revocations.count_sessions(session) == 0;
-
-        let _lock;
-        if is_new() {
-            // A session ID starts with the user's subject ID, so all logouts of one user select the
-            // same lock.
-            let first_byte = session.bytes().next().unwrap_or_default();
-            _lock = self.logout_locks[usize::from(first_byte) % self.logout_locks.len()]
-                .lock()
-                .await;
-            // This logout may have waited for an earlier attempt of the same client.
-            if is_new() {
-                logout.check_limit(&self.revocations)?;
-            }
+        if !is_new() {
+            return Ok(self.put(&revocation.name, &revocation.spec).await?);
         }
 
-        Ok(self.put(&revocation.name, &revocation.spec).await?)
+        // A session ID starts with the user's subject ID, so all logouts of one user select the same
+        // lock.
+        let first_byte = session.bytes().next().unwrap_or_default();
+        let lock = &self.logout_locks[usize::from(first_byte) % self.logout_locks.len()];
+        let mut last_written = lock.lock().await;
+
+        // This logout may have waited for an earlier attempt of the same client.
+        if is_new() {
+            logout.check_limit(&self.revocations)?;
+        } else if last_written.as_ref() == Some(&revocation.spec) {
+            return Ok(());
+        }
+
+        self.put(&revocation.name, &revocation.spec).await?;
+        *last_written = Some(revocation.spec.clone());
+        Ok(())
     }
 
     /// Writes a revocation. On success, it is stored in the cluster and in effect on this replica.

@@ -121,6 +121,19 @@ async fn logout_that_succeeds_after_its_client_has_left_is_recorded() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn repeated_logout_succeeds_as_soon_as_its_abandoned_attempt_does() {
+    let issuer = TestIssuer::new();
+    issuer.delay_etcd(8);
+    let start = Instant::now();
+
+    give_up(issuer.log_out()).await;
+    give_up(issuer.log_out()).await;
+    assert_eq!(issuer.log_out().await, StatusCode::NO_CONTENT);
+
+    assert_eq!(start.elapsed().as_secs(), 8);
+}
+
+#[tokio::test(start_paused = true)]
 async fn logouts_that_fail_after_their_client_has_left_are_recorded() {
     let issuer = TestIssuer::new();
     issuer.delay_etcd(HANGS);

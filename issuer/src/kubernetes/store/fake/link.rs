@@ -42,6 +42,8 @@ pub(crate) enum NewConnections {
     Hang,
     /// The API server's name cannot be resolved.
     Fail,
+    /// They break after the API server has served the request.
+    LoseResponses,
 }
 
 #[derive(Default)]
@@ -115,6 +117,10 @@ impl FakeApiServer {
         match fault {
             Some(NewConnections::Hang) => std::future::pending().await,
             Some(NewConnections::Fail) => Err(io::Error::other("failed to look up the address")),
+            Some(NewConnections::LoseResponses) => {
+                self.serve(request).await?;
+                Err(io::ErrorKind::ConnectionReset.into())
+            }
             None => self.serve(request).await,
         }
     }

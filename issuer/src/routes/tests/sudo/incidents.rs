@@ -61,3 +61,18 @@ async fn gives_up_before_the_plugin_and_says_what_may_still_be_stored() {
     assert_eq!(records.len(), 5);
     assert_eq!(records[0]["detail"], details[0]);
 }
+
+#[tokio::test]
+async fn keeps_waiting_for_an_approver_while_reads_are_slow() {
+    let issuer = issuer();
+    let (mut alice, _) = alice_and_bob(&issuer);
+    let request = alice.send_and_confirm(&role_request(json!({}))).await.body;
+    tokio::time::pause();
+    issuer.delay_etcd(10);
+
+    let ticket = json!({"ticket": request["ticket"]});
+    let outcome = alice.send("/v1/sudo/wait", ticket).await;
+
+    outcome.assert_state("waiting");
+    assert!(issuer.records_of("sudo.refused").await.is_empty());
+}

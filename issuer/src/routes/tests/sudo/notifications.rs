@@ -1,6 +1,7 @@
 //! The notifications that are queued when a sudo request changes.
 
 use super::*;
+use crate::kubernetes::store::fake::NewConnections;
 
 fn notifying_issuer() -> TestIssuer {
     TestIssuer::configured(|yaml| {
@@ -74,4 +75,17 @@ async fn disconnecting_does_not_suppress_notification() {
     let id = alice.request_role("debug").await;
     alice.request_token(&id).await.assert_issued();
     assert_eq!(issuer.outbox.drain(), ["sudo.granted"]);
+}
+
+#[tokio::test]
+async fn notifies_of_writes_that_are_stored_but_lose_their_response() {
+    let mut issuer = notifying_issuer();
+    let fault = NewConnections::LoseResponses;
+    issuer.api_server.set_new_connections(fault);
+    let (mut alice, mut bob) = alice_and_bob(&issuer);
+
+    let id = alice.request_role("admin").await;
+    bob.approve(&id).await.assert_state("granted");
+
+    assert_eq!(issuer.outbox.drain(), ["sudo.requested", "sudo.granted"]);
 }
