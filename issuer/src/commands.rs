@@ -156,7 +156,7 @@ fn run_check(config_file: &Path, online: bool, clock: Clock) -> Result<(), Comma
         config_file.display(),
         screen.paint(tone, verdict)
     );
-    write_stdout(header.as_bytes())?;
+    write_check_output(&header)?;
 
     let summary = screen.wrap(&summarize(&configuration, &config, clock()), 2);
     if online {
@@ -166,7 +166,9 @@ fn run_check(config_file: &Path, online: bool, clock: Clock) -> Result<(), Comma
 
     // Scripts search for the last two lines.
     let command = setup_line(&config.cluster.url, config.cluster.issuer_ca.as_deref());
-    write_stdout(format!("\n{summary}\n\nEach user runs this once:\n  {command}\n").as_bytes())?;
+    write_check_output(&format!(
+        "\n{summary}\n\nEach user runs this once:\n  {command}\n"
+    ))?;
     outcome
 }
 
@@ -234,7 +236,7 @@ fn report_results(results: &[CheckResult]) -> Result<(), CommandError> {
         .iter()
         .map(|result| check::screen::format(result, screen) + "\n")
         .collect();
-    write_stdout(lines.as_bytes())?;
+    write_check_output(&lines)?;
     match results
         .iter()
         .filter(|result| matches!(result, CheckResult::Failed(_)))
@@ -242,6 +244,14 @@ fn report_results(results: &[CheckResult]) -> Result<(), CommandError> {
     {
         0 => Ok(()),
         failed => Err(CommandError::ChecksFailed(failed)),
+    }
+}
+
+/// The exit code of `check` is its verdict, even if a reader such as `head` has stopped reading.
+fn write_check_output(text: &str) -> Result<(), CommandError> {
+    match write_stdout(text.as_bytes()) {
+        Err(CommandError::Io(_, error)) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
+        result => result,
     }
 }
 

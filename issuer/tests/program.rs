@@ -172,6 +172,23 @@ fn check_prints_the_verdict_first_and_the_setup_command_last() {
 }
 
 #[test]
+fn check_exits_with_its_verdict_after_its_reader_has_stopped() {
+    let dir = tempfile::tempdir().unwrap();
+    let config = init(dir.path());
+    let exit_code = || {
+        let (_, closed_pipe) = std::io::pipe().unwrap();
+        let mut check = issuer_command(&["check", "--config", &config]);
+        check.stdout(closed_pipe);
+        check.output().unwrap().status.code()
+    };
+    assert_eq!(exit_code(), Some(0));
+
+    let yaml = std::fs::read_to_string(&config).unwrap();
+    std::fs::write(&config, yaml + "keyRotation: {interval: 90d}\n").unwrap();
+    assert_eq!(exit_code(), Some(1));
+}
+
+#[test]
 fn check_rejects_a_schedule_that_cannot_run() {
     let dir = tempfile::tempdir().unwrap();
     let config = init(dir.path());
