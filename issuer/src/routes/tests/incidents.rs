@@ -121,14 +121,14 @@ async fn logout_that_succeeds_after_its_client_has_left_is_recorded() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn repeated_logout_succeeds_as_soon_as_its_abandoned_attempt_does() {
+async fn repeated_logouts_succeed_as_soon_as_the_first_attempt_does() {
     let issuer = TestIssuer::new();
     issuer.delay_etcd(8);
     let start = Instant::now();
 
-    give_up(issuer.log_out()).await;
-    give_up(issuer.log_out()).await;
-    assert_eq!(issuer.log_out().await, StatusCode::NO_CONTENT);
+    let attempt = || log_out(&issuer, session_id("subject-1", 0), NOW);
+    let results = join_all([attempt(), attempt(), attempt()]).await;
+    assert_eq!(results, [true; 3]);
 
     assert_eq!(start.elapsed().as_secs(), 8);
 }
