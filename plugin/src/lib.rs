@@ -112,7 +112,7 @@ pub fn main() -> ExitCode {
         .kubeconfig()
         .map(|path| expand_tilde(Path::new(path)).display().to_string());
 
-    screen::enable(&command, &args);
+    screen::enable(&command, &args, &env);
     let Err(error) = run(command, &env, &mut io::stdout().lock()) else {
         return ExitCode::SUCCESS;
     };

@@ -4,19 +4,27 @@ use std::ffi::OsString;
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, CommandFactory as _};
+use gatepass_client::config::settings::Environment;
 use gatepass_client::os::terminal::Ui;
 use gatepass_terminal::{Screen, wait};
 
 use crate::cli::{Cli, Command};
 
+/// Tells `get-credential` the width of the screen to which a command of ours relays kubectl's
+/// stderr. It is empty if the messages are not shown, or not laid out for a terminal.
+pub const COLUMNS_VARIABLE: &str = "KUBECTL_GATEPASS_RELAY_COLUMNS";
+
 /// Turns on colors, layout and notices, as far as they suit `command`, which was parsed from `args`.
-pub fn enable(command: &Command, args: &[OsString]) {
+pub fn enable(command: &Command, args: &[OsString], env: &Environment) {
     // Other programs own the terminal of these commands.
     if matches!(
         command,
         Command::GetCredential(_) | Command::RenewStreams(_)
     ) {
         gatepass_terminal::enable_without_color();
+        if let Some(Ok(columns)) = env.var(COLUMNS_VARIABLE).map(str::parse) {
+            gatepass_terminal::relay_stderr_to(Screen::with_columns(columns));
+        }
         return;
     }
 

@@ -13,6 +13,7 @@ use futures_util::future::join;
 use gatepass_client::os::runtime::block_on;
 use gatepass_client::os::terminal::dialog::RELAY_VARIABLE;
 use gatepass_client::text::escape::Escaped;
+use gatepass_terminal::Screen;
 use gatepass_terminal::wait::wait_for;
 use serde_json::{Deserializer, Value};
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, BufReader};
@@ -20,6 +21,7 @@ use tokio::process::{Child, ChildStderr, Command};
 
 use super::nesting;
 use crate::cli::ConnectionArgs;
+use crate::screen::COLUMNS_VARIABLE;
 
 /// How long to keep reading after kubectl has exited. A process that it leaves behind, such as a
 /// credential plugin's browser or `ssh -f`, may hold its pipes open for hours.
@@ -165,7 +167,11 @@ async fn execute(kubectl: &mut Command, show: Show) -> Result<Output, KubectlErr
         Show::Nothing => (Stdio::null(), Stdio::piped()),
     };
 
+    let screen = Screen::stderr().filter(|_| show != Show::Nothing);
+    let columns = screen.map(|screen| screen.columns.to_string());
+
     let child = kubectl
+        .env(COLUMNS_VARIABLE, columns.unwrap_or_default())
         .env(RELAY_VARIABLE, io::stderr().is_terminal().to_string())
         .stdin(stdin)
         .stdout(stdout)

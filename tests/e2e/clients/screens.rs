@@ -223,6 +223,31 @@ fn messages_fit_a_terminal_and_keep_their_commands_whole() {
 }
 
 #[test]
+fn login_beneath_our_own_command_is_laid_out_like_that_command() {
+    let world = World::behind_gateway(&DIRS, "relayed");
+
+    for (name, suffix, is_laid_out) in [
+        ("terminal", "", true),
+        ("no-input", "</dev/null", true),
+        ("pipe", "2>&1 | cat", false),
+        ("json", "-o json", false),
+    ] {
+        let user = world.machine_via_gateway(name);
+        user.configure(|config| config["browserWithoutTerminal"] = true.into());
+
+        let line = format!("stty cols 50; kubectl-gatepass who {suffix}");
+        let output = start(&user, &line).finish().output;
+
+        let expected = if is_laid_out {
+            "log in to cluster relayed with\nyour browser\n"
+        } else {
+            "log in to cluster relayed (you are not logged in) with your browser. If"
+        };
+        assert_contains(&output, expected);
+    }
+}
+
+#[test]
 fn pipes_and_output_formats_get_unwrapped_messages() {
     let alice = Machine::without_idp(&DIRS.dir("unwrapped"), None, None);
 

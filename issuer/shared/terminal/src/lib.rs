@@ -1,8 +1,8 @@
 //! Colors, tables and notices of a [`wait`], shared by the plugin and the issuer.
 //!
 //! **Start at [`Screen`].** A stream has one only if it is a terminal and the program has called
-//! [`enable`], so output for a pipe or a file never depends on a terminal. Escape untrusted text
-//! before passing it to a screen.
+//! [`enable`], or if [`relay_stderr_to`] names its terminal. Other output for a pipe or a file never
+//! depends on a terminal. Escape untrusted text before passing it to a screen.
 //!
 //! This crate may depend on no other Gatepass crate than `gatepass-escape`.
 
@@ -12,6 +12,7 @@ pub mod wait;
 mod wrap;
 
 use std::io::{self, IsTerminal as _};
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use anstream::adapter::strip_str;
@@ -23,6 +24,7 @@ use unicode_width::UnicodeWidthStr as _;
 
 static IS_ENABLED: AtomicBool = AtomicBool::new(false);
 static ALLOWS_COLOR: AtomicBool = AtomicBool::new(true);
+static RELAYED_SCREEN: OnceLock<Screen> = OnceLock::new();
 
 /// Declares that the command's terminal, if it has one, is read by a user.
 pub fn enable() {
@@ -33,6 +35,11 @@ pub fn enable() {
 pub fn enable_without_color() {
     ALLOWS_COLOR.store(false, Ordering::Relaxed);
     enable();
+}
+
+/// Declares that another process copies stderr, which is a pipe, to this screen.
+pub fn relay_stderr_to(screen: Screen) {
+    let _ = RELAYED_SCREEN.set(screen);
 }
 
 /// The palette. It uses the basic colors, which the terminal's theme keeps readable.
@@ -72,7 +79,11 @@ impl Screen {
 
     pub fn stderr() -> Option<Self> {
         let stream = io::stderr();
-        let is_screen = IS_ENABLED.load(Ordering::Relaxed) && stream.is_terminal();
+        if !stream.is_terminal() {
+            return RELAYED_SCREEN.get().copied();
+        }
+
+        let is_screen = IS_ENABLED.load(Ordering::Relaxed);
         is_screen.then(|| Self::new(terminal_size_of(&stream), AutoStream::choice(&stream)))
     }
 
