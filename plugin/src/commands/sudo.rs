@@ -192,17 +192,19 @@ fn announce_request(gateway: &Gateway<'_>, request: &SudoRequest) {
         count => format!("{count} approvals"),
     };
 
-    // A script reads the ID from the end of the command, so in a pipe the flag has its own line.
-    let separator = match Screen::stderr() {
-        Some(_) => " ",
-        None => "\nwith this flag, unless their current context is this cluster:\n  ",
+    // A script reads the ID from the end of the command. In a pipe, the flag has its own line.
+    let flag = format!("--issuer {}", argument(issuer.as_str(), "URL"));
+    let arguments = match Screen::stderr() {
+        Some(_) => format!("{flag} {id}"),
+        None => {
+            format!("{id}\nwith this flag, unless their current context is this cluster:\n  {flag}")
+        }
     };
     gateway.context.prompt(&format!(
         "waiting for {approval_count} from the group {} (up to an hour; Ctrl-C cancels). Send the \
          approvers this command:\
-         \n  kubectl gatepass approve {id}{separator}--issuer {}{}",
+         \n  kubectl gatepass approve {arguments}{}",
         Escaped(request.approvers.join(" or ")),
-        argument(issuer.as_str(), "URL"),
         if request.has_page { &link } else { "" },
     ));
 }

@@ -8,6 +8,7 @@ use harness::break_glass::quorum::{OPEN_ARGS, Quorum, emergency_sessions, path_a
 use harness::issuer::findings::{credential_id, findings_for};
 use harness::net::pki::TestCa;
 use harness::system::process::until;
+use harness::system::terminal::{Terminal, YES};
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;
 use serde_json::json;
@@ -65,6 +66,27 @@ fn next_steps_fit_the_terminal_and_name_no_earlier_release() {
     let mut prose = steps.lines().filter(|line| !line.starts_with("       "));
     assert!(prose.all(|line| line.len() <= 100), "{steps}");
     assert!(!steps.contains("0.5.0"), "{steps}");
+}
+
+#[test]
+fn narrow_terminal_gets_a_kits_verification_words_on_one_line() {
+    let world = World::behind_gateway(&DIRS, "narrow");
+    let machine = world.machine_via_gateway("alice");
+    machine.whoami();
+    let [bob, carol] = ["bob", "carol"].map(|name| {
+        Participant::new(&world.dir.join("holders"), name, KeyKind::X25519).holder_arg()
+    });
+    let line = format!(
+        "stty cols 40; kubectl-gatepass break-glass init --threshold 2 --holder '{bob}' \
+         --holder '{carol}'"
+    );
+
+    let init = Terminal::start(machine.command("sh").args(["-c", &line]));
+    let output = init.answer_prompts(&[YES]).expect_ok().output;
+
+    let (before_steps, _) = output.split_once("Next steps:").expect("a list");
+    let words = before_steps.trim_end().lines().last().unwrap_or_default();
+    assert_eq!(words.split_whitespace().count(), 12, "{output}");
 }
 
 #[test]

@@ -75,6 +75,8 @@ pub(crate) fn start_approval(approver: &Machine, requester: &mut Terminal) -> Te
     requester.wait_for("Send the approvers this command:");
     requester.wait_for("kubectl gatepass ");
     let command = requester.wait_for("\n");
+    let last_word = command.split_whitespace().last().unwrap_or_default();
+    assert_eq!(last_word.len(), 8, "the ID must come last: {command}");
     let mut approval = start_gatepass(approver, command.trim());
     approval.wait_for("Approve? [yes/no]");
     approval

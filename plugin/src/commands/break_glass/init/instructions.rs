@@ -83,10 +83,10 @@ pub(super) fn next_steps(kit: &Kit, is_for_gateway: bool, files: &[(PathBuf, Str
         .map(|(step, number)| format!("  {number}. {step}"))
         .collect();
     format!(
-        "\nCreated the kit for {} in {kit_arg}. These verification words identify it:\n\n{}\n\n\
+        "\nCreated the kit for {} in {kit_arg}. These verification words identify it:\n\n    {}\n\n\
          Next steps:\n{}",
         Escaped(&kit.payload().cluster),
-        screen.wrap(&format!("    {}", kit.words()), 4),
+        kit.words(),
         steps.join("\n")
     )
 }
