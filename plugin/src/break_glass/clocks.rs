@@ -104,6 +104,7 @@ mod tests {
             endpoint: Endpoint::new(&format!("https://server{minutes_ahead}"), None),
             is_gateway: false,
             time: Some(NOW + Duration::minutes(minutes_ahead)),
+            is_silent: false,
             verdict: Acceptance::Accepts,
         }
     }

@@ -3,6 +3,7 @@
 //! not depend on either request.
 
 use std::future::ready;
+use std::time::Duration;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use gatepass_api::{Code, Problem, path};
@@ -26,6 +27,9 @@ const ACCESS_REVIEW_PATH: &str = "/apis/authorization.k8s.io/v1/selfsubjectacces
 const WEBHOOKS_PATH: &str = "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations\
     ?resourceVersion=0&fieldSelector=metadata.name%3D-";
 const MAX_CONCURRENT_REVIEWS: usize = 8;
+
+/// The timeout for a server whose probe timed out. The user is waiting to use the other servers.
+const SILENT_SERVER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The log event of a grant, and the certificate and key (both PEM) to send it with.
 pub struct Evidence<'a> {
@@ -121,18 +125,27 @@ impl Evidence<'_> {
     }
 
     fn connect(&self, route: &ProbedRoute) -> Result<Connection, RequestError> {
-        let identity = Some((self.certificate, self.key));
-        let client = route.endpoint.client(identity)?;
-        Ok(Connection { client })
+        Connection::new(route, Some((self.certificate, self.key)))
     }
 }
 
 /// A client that presents the session's certificate by one route.
 struct Connection {
     client: Connector,
+    timeout: Duration,
 }
 
 impl Connection {
+    fn new(route: &ProbedRoute, identity: Option<(&str, &str)>) -> Result<Self, RequestError> {
+        let client = route.endpoint.client(identity)?;
+        let timeout = if route.is_silent {
+            SILENT_SERVER_TIMEOUT
+        } else {
+            PROBE_TIMEOUT
+        };
+        Ok(Self { client, timeout })
+    }
+
     async fn has_permissions(&self, namespace: &str) -> Result<bool, RequestError> {
         let review = self.review(permissions::everything(namespace)).await?;
         if review["status"]["allowed"] == true {
@@ -180,7 +193,7 @@ impl Connection {
     }
 
     async fn send(&self, request: RequestBuilder, body: &[u8]) -> Result<Value, RequestError> {
-        let response = tokio::time::timeout(PROBE_TIMEOUT, self.client.send(request, body))
+        let response = tokio::time::timeout(self.timeout, self.client.send(request, body))
             .await
             .map_err(|_| RequestError::Timeout)?
             .map_err(HttpError::from)?;
@@ -210,27 +223,75 @@ impl Connection {
 mod tests {
     use std::pin::pin;
     use std::slice;
-    use std::time::Duration;
 
     use futures_util::FutureExt as _;
-    use gatepass_client::testing::fake_issuer::{NO_RESPONSE, fake_server, time_out_requests};
+    use gatepass_client::testing::fake_issuer::{
+        FakeServer, NO_RESPONSE, fake_server, time_out_requests,
+    };
 
     use super::*;
+    use crate::break_glass::health::tests::fleet_kit;
     use crate::kubernetes::endpoint::Endpoint;
 
-    #[tokio::test]
-    async fn request_outlasts_two_silent_name_servers() {
-        let server = fake_server(vec![NO_RESPONSE]);
+    /// The duration of a lookup if the first two name servers are silent.
+    const SLOW_LOOKUP: Duration = Duration::from_millis(10_100);
+
+    async fn probe_for_fleet(server: &FakeServer) -> ProbedRoute {
         let endpoint = Endpoint::new(&server.url, Some(&server.ca));
-        let client = endpoint.client(None).unwrap();
-        let connection = Connection { client };
+        ProbedRoute::probe(&endpoint, Some(&server.url), &fleet_kit(), "KIT").await
+    }
 
-        let mut request = pin!(connection.send(Request::get("/"), &[]));
+    /// Returns the result of `work` if it ends once `server` has held its request for `delay`.
+    async fn result_after<T>(
+        delay: Duration,
+        server: &FakeServer,
+        work: impl Future<Output = T>,
+    ) -> Option<T> {
+        let mut work = pin!(work);
         tokio::select! {
-            result = &mut request => panic!("the request has ended early: {result:?}"),
-            () = time_out_requests(slice::from_ref(&server), Duration::from_millis(10_100)) => {}
+            result = &mut work => return Some(result),
+            () = time_out_requests(slice::from_ref(server), delay) => {}
         }
+        work.now_or_never()
+    }
 
-        assert!(request.now_or_never().is_none());
+    #[tokio::test]
+    async fn probe_of_a_fleets_gateway_outlasts_a_slow_lookup() {
+        let server = fake_server(vec![NO_RESPONSE]);
+
+        let route = result_after(SLOW_LOOKUP, &server, probe_for_fleet(&server)).await;
+
+        assert!(route.is_none(), "{route:?}");
+    }
+
+    #[tokio::test]
+    async fn request_outlasts_a_slow_lookup_even_if_the_probe_failed() {
+        let server = fake_server(vec![NO_RESPONSE]);
+        let invalid = Endpoint::new("not a URL", None);
+        let route = ProbedRoute {
+            endpoint: Endpoint::new(&server.url, Some(&server.ca)),
+            ..ProbedRoute::probe(&invalid, None, &fleet_kit(), "KIT").await
+        };
+        let connection = Connection::new(&route, None).unwrap();
+
+        let request = connection.send(Request::get("/"), &[]);
+        let result = result_after(SLOW_LOOKUP, &server, request).await;
+
+        assert!(result.is_none(), "{result:?}");
+    }
+
+    #[tokio::test]
+    async fn silent_server_is_not_waited_for_twice() {
+        let server = fake_server(vec![NO_RESPONSE, NO_RESPONSE]);
+        let (route, ()) = tokio::join!(
+            probe_for_fleet(&server),
+            time_out_requests(slice::from_ref(&server), PROBE_TIMEOUT)
+        );
+        let connection = Connection::new(&route, None).unwrap();
+
+        let request = connection.send(Request::get("/"), &[]);
+        let result = result_after(SLOW_LOOKUP, &server, request).await;
+
+        assert!(matches!(result, Some(Err(RequestError::Timeout))));
     }
 }

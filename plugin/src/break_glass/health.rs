@@ -259,13 +259,21 @@ pub(crate) mod tests {
     }
 
     pub(crate) fn kit_for(url: &str, issuer: Option<&str>) -> Kit {
+        generate_kit(Some(Server {
+            url: url.into(),
+            ca: "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n".into(),
+            issuer: issuer.map(Into::into),
+        }))
+    }
+
+    pub(crate) fn fleet_kit() -> Kit {
+        generate_kit(None)
+    }
+
+    fn generate_kit(server: Option<Server>) -> Kit {
         let spec = KitSpec {
             cluster: "prod".into(),
-            server: Some(Server {
-                url: url.into(),
-                ca: "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n".into(),
-                issuer: issuer.map(Into::into),
-            }),
+            server,
             created: NOW,
             threshold: 2,
             holders: ["alice", "bob"]

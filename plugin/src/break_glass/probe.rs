@@ -36,6 +36,14 @@ pub enum ProbeError {
 }
 
 impl ProbeError {
+    pub fn is_timeout(&self) -> bool {
+        match self {
+            Self::Timeout { .. } => true,
+            Self::Unreachable { source, .. } => source.is_timeout(),
+            Self::Url(_) | Self::Ca(..) => false,
+        }
+    }
+
     /// Whether the server's certificate is from a CA other than the expected one.
     pub fn is_unexpected_ca(&self) -> bool {
         matches!(self, Self::Unreachable { source, .. } if source.is_unknown_ca())

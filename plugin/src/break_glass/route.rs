@@ -31,6 +31,8 @@ pub struct ProbedRoute {
     pub is_gateway: bool,
     /// The `Date` header, which is authenticated only by TLS.
     pub time: Option<OffsetDateTime>,
+    /// Whether the probe timed out.
+    pub is_silent: bool,
     pub verdict: Acceptance,
 }
 
@@ -70,6 +72,7 @@ impl ProbedRoute {
                     endpoint: endpoint.clone(),
                     is_gateway,
                     time: None,
+                    is_silent: error.is_timeout(),
                     verdict: failure_verdict(&error, endpoint, is_gateway, kit),
                 };
             }
@@ -88,6 +91,7 @@ impl ProbedRoute {
             endpoint: endpoint.clone(),
             is_gateway,
             time: response.unverified_time,
+            is_silent: false,
             verdict,
         }
     }
