@@ -281,6 +281,20 @@ fn lists_the_contexts_before_any_login() {
     run(&["--yes", "--from-kubelogin=gone"]).expect_refused(&["no context gone"]);
     assert_eq!(alice.kubeconfig_text(), before);
 
+    let run_with = |variable: &str, value: &str| {
+        let mut command = alice.setup_command(&["--from-kubelogin=prod", "--yes"]);
+        alice.machine.run(command.env(variable, value))
+    };
+    run_with("GATEPASS_PROFILE", "work").expect_refused(&["unset GATEPASS_PROFILE"]);
+
+    let files = ["kubeconfig", "second"].map(|name| alice.machine.dir.join(name));
+    let mut second = alice.machine.read_kubeconfig();
+    second["contexts"][0]["name"] = "test".into();
+    second["clusters"][0]["cluster"]["server"] = "https://test.invalid".into();
+    fs::write(&files[1], second.to_string()).expect("the test directory is writable");
+    let both = format!("{}:{}", files[0].display(), files[1].display());
+    run_with("KUBECONFIG", &both).expect_refused(&["the cluster api in", "one file at a time"]);
+
     alice.edit_kubeconfig(|config| config["users"][0]["user"]["as"] = "admin".into());
     alice.replace().expect_refused(&["impersonates"]);
     alice.edit_kubeconfig(|config| {
@@ -321,9 +335,26 @@ fn changed_username_needs_the_printed_manual_steps() {
     let alice = User::new(&world, &world.cluster, &["dev"]);
     alice.kubelogin_logs_in_as(&world.cluster, "oidc:alice", &["dev"]);
 
+    let proxy = Proxy::start();
+    let proxy_url = format!("http://{}", proxy.address);
+    alice.edit_kubeconfig(|config| {
+        config["clusters"][0]["cluster"]["proxy-url"] = proxy_url.as_str().into();
+    });
+
     let messages = alice.assert_not_replaced(&["old username       oidc:alice"]);
 
-    alice.run_printed(&messages, "prod");
+    // Without a terminal, the first step fails, so the others must not run.
+    let (_, steps) = messages.split_once("command fails:").expect("a hint");
+    let before = alice.kubeconfig_text();
+    let mut shell = alice.machine.command("sh");
+    let output = alice.machine.run(shell.args(["-c", steps]));
+    assert_eq!(alice.kubeconfig_text(), before);
+    output.expect_refused(&["no terminal"]);
+
+    alice.run_printed(steps, "kubectl");
+    let format = "--output=jsonpath={..proxy-url}";
+    let kept = alice.config(&["view", "--minify", "--context=prod", format]);
+    assert_eq!(kept, proxy_url);
     let url = &world.issuer.url;
     assert_eq!(alice.view("prod"), format!("{url}  get-credential"));
 }

@@ -139,6 +139,23 @@ impl Kubeconfig {
         }
     }
 
+    /// Returns the file that has this context, if it also has an entry with this name whose
+    /// settings differ from those in an earlier file.
+    pub(super) fn file_with_hidden_entry(
+        &self,
+        context: &str,
+        list: List,
+        name: &str,
+    ) -> Option<&Path> {
+        let (index, _) = self.find("contexts", &context.into())?;
+        let file = &self.files[index];
+        let mut entries = file.documents[0][list.key()].as_array()?.iter();
+        let own = entries.find(|entry| entry["name"] == name)?;
+        let (_, effective) = self.find(list.key(), &name.into())?;
+
+        (normalize(own) != normalize(effective)).then_some(&file.path)
+    }
+
     pub fn current_context(&self) -> Option<&str> {
         let mut contexts = self
             .files
@@ -348,6 +365,13 @@ fn is_kubeconfig(document: &Value) -> bool {
     matches!(document, Value::Null | Value::Object(_))
         && matches!(document["kind"].as_str(), None | Some("Config"))
         && lists.iter().all(|list| list.is_null() || list.is_array())
+}
+
+/// Removes the members that are null, which `kubectl config` adds when it rewrites an entry.
+pub(super) fn normalize(settings: &Value) -> Value {
+    let mut normalized = Value::Null;
+    merge(&mut normalized, settings.clone());
+    normalized
 }
 
 /// Merges `patch` into a document. List entries with the same name are merged, and null removes a

@@ -12,7 +12,7 @@ use std::io::Write;
 use compare::{ClusterMatch, Connection, Identity, compare_clusters};
 use error::ReplaceError;
 use gatepass_client::auth::context::AuthContext;
-use gatepass_client::config::settings::Environment;
+use gatepass_client::config::settings::{DEFAULT_PROFILE, Environment};
 use gatepass_client::error::Error;
 use gatepass_client::text::document::expand_tilde;
 use gatepass_client::text::escape::Escaped;
@@ -47,10 +47,14 @@ pub(super) async fn replace(
         return Ok(());
     }
     kubelogin::require_replaceable(context, &old.user)?;
+    old.require_unambiguous(&kubeconfig)?;
+    if env.var("GATEPASS_PROFILE").unwrap_or(DEFAULT_PROFILE) != DEFAULT_PROFILE {
+        return Err(ReplaceError::OtherProfile.into());
+    }
 
     let proposal = Proposal::fetch(command, ctx).await?;
     let edit = proposal.edit(command, ctx, env, &kubeconfig).await?;
-    let second_context = edit.names(&kubeconfig)?.context;
+    let added_names = edit.names(&kubeconfig)?;
     let switch = Switch::new(old, &edit);
     switch.apply_to(&mut kubeconfig);
     let files = kubeconfig.into_changed_files();
@@ -87,7 +91,7 @@ pub(super) async fn replace(
         issuer: ctx.issuer.as_str(),
         kubeconfig: path.as_deref(),
     };
-    let manual_steps = commands.manual_steps(context, &second_context);
+    let manual_steps = commands.manual_steps(context, &switch.old, &added_names);
     let old_connection = Connection::to_context(context, path.as_deref());
     verify(command, ctx, &switch, &old_connection, manual_steps).await?;
 
@@ -95,7 +99,8 @@ pub(super) async fn replace(
     let mut switched = None;
     let mut edit_again = || {
         let mut kubeconfig = read_kubeconfig()?;
-        if !OldContexts::find(&kubeconfig, context)?.is_same_as(&switch.old) {
+        let old = OldContexts::find(&kubeconfig, context)?;
+        if !old.is_same_as(&switch.old) || old.require_unambiguous(&kubeconfig).is_err() {
             return Err(SetupError::ConcurrentChange);
         }
         switch.apply_to(&mut kubeconfig);

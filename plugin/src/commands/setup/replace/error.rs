@@ -1,8 +1,9 @@
+use std::path::PathBuf;
 use std::{fmt, io};
 
 use gatepass_client::config::settings::IssuerUrl;
 use gatepass_client::error::CommandError;
-use gatepass_client::text::escape::{Escaped, argument};
+use gatepass_client::text::escape::{self, Escaped, argument};
 
 use crate::kubernetes::kubectl::{Failure, KubectlError};
 
@@ -34,6 +35,18 @@ pub(super) enum ReplaceError {
         .1
     )]
     Impersonates(String, &'static str),
+    #[error(
+        "the {} in {} differs from the one with that name in an earlier file of KUBECONFIG; \
+         nothing was written",
+        Escaped(entry),
+        escape::path(path)
+    )]
+    HiddenEntry { entry: String, path: PathBuf },
+    #[error(
+        "GATEPASS_PROFILE selects a profile that the switched contexts would not use; nothing was \
+         written"
+    )]
+    OtherProfile,
     #[error("cannot write a temporary file: {0}; no context was changed")]
     TemporaryFile(#[source] io::Error),
     #[error("cannot run kubectl: {0}; no context was changed")]
@@ -112,6 +125,7 @@ impl CommandError for ReplaceError {
     fn hint(&self) -> Option<String> {
         const CHECK_CONTEXT: &str =
             "check that you have named the right context, and used this cluster's setup command";
+        const BY_HAND: &str = "switch by hand, stopping if a command fails";
 
         Some(match self {
             Self::NotKubelogin(_) => {
@@ -123,13 +137,17 @@ impl CommandError for ReplaceError {
                 "omit --replace to add a second context, and pass --as to kubectl when you need it"
                     .into()
             }
+            Self::HiddenEntry { .. } => "switch one file at a time, with --kubeconfig".into(),
+            Self::OtherProfile => {
+                "unset GATEPASS_PROFILE, or omit --replace to add a second context".into()
+            }
             Self::NoKubectl(_) => Failure::NotInstalled.hint()?.into(),
             Self::NoIdentity {
                 manual_steps: Some(steps),
                 ..
             } => format!(
                 "fix the error above, and run the command again. If kubelogin or its server is \
-                 gone for good, switch by hand:{steps}"
+                 gone for good, {BY_HAND}:{steps}"
             ),
             Self::NoIdentity { source, .. } if source.failure().is_unauthorized() => {
                 format!("{CHECK_CONTEXT}; if so, send these messages to your platform team")
@@ -146,19 +164,25 @@ impl CommandError for ReplaceError {
                  \n  once they have corrected it, or if you used the wrong account, log in again \
                  and then repeat the setup command:\
                  \n    kubectl gatepass login {}\
-                 \n  if they intend the change, switch by hand:{manual_steps}",
+                 \n  if they intend the change, {BY_HAND}:{manual_steps}",
                 argument(issuer.as_str(), "<URL>")
             ),
             Self::OtherCluster => CHECK_CONTEXT.into(),
             Self::OtherAccess { manual_steps } => {
-                format!("{CHECK_CONTEXT}. If you are sure, switch by hand:{manual_steps}")
+                format!("{CHECK_CONTEXT}. If you are sure, {BY_HAND}:{manual_steps}")
             }
             Self::TemporaryFile(_) | Self::Malformed(_) | Self::Declined => return None,
         })
     }
 
     fn is_usage_error(&self) -> bool {
-        matches!(self, Self::NotKubelogin(_) | Self::Impersonates(..))
+        matches!(
+            self,
+            Self::NotKubelogin(_)
+                | Self::Impersonates(..)
+                | Self::HiddenEntry { .. }
+                | Self::OtherProfile
+        )
     }
 }
 

@@ -7,6 +7,7 @@ use gatepass_terminal::Screen;
 use super::compare::{Difference, Identity, Namespace, Responses};
 use super::kubelogin;
 use super::switch::{OldContexts, Switch};
+use crate::commands::setup::entries::Names;
 use crate::commands::setup::kubeconfig::{Kubeconfig, List};
 use crate::commands::setup::yaml_file::YamlFile;
 use crate::output::format_table;
@@ -96,15 +97,28 @@ pub(super) struct Commands<'a> {
 }
 
 impl Commands<'_> {
-    /// `second_context` is the one that `setup` adds without `--replace`.
-    pub(super) fn manual_steps(&self, context: &str, second_context: &str) -> String {
+    /// `added` names the entries that `setup` adds without `--replace`.
+    pub(super) fn manual_steps(&self, context: &str, old: &OldContexts, added: &Names) -> String {
         let setup = format!("gatepass setup {}", argument(self.issuer, "<URL>"));
-        [
-            self.kubectl(&setup, &[], &[("from-kubelogin", context)]),
+        let mut steps = vec![self.kubectl(&setup, &[], &[("from-kubelogin", context)])];
+
+        if let Some(url) = &old.proxy_url {
+            // Users send this output to others, so it must not contain the proxy's password.
+            let url = if url.contains('@') {
+                "<URL>".into()
+            } else {
+                argument(url, "<URL>")
+            };
+            let command = self.kubectl("config set-cluster", &[&added.cluster], &[]);
+            steps.push(format!("{command} --proxy-url={url}"));
+        }
+
+        steps.extend([
             self.kubectl("config delete-context", &[context], &[]),
-            self.kubectl("config rename-context", &[second_context, context], &[]),
-        ]
-        .concat()
+            self.kubectl("config rename-context", &[&added.context, context], &[]),
+        ]);
+        // A pasted block must not delete the context after a failure. Windows PowerShell has no `&&`.
+        steps.join(if cfg!(windows) { "" } else { " &&" })
     }
 
     /// Says how to undo the switch, and how to delete what no context in `kubeconfig` needs.

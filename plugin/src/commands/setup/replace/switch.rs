@@ -3,10 +3,11 @@
 use gatepass_api::kubeconfig::user_name;
 use serde_json::{Value, json};
 
+use super::error::ReplaceError;
 use crate::commands::setup::SetupError;
 use crate::commands::setup::edit::Edit;
 use crate::commands::setup::entries::{Names, context_entry, entries};
-use crate::commands::setup::kubeconfig::{Kubeconfig, List, merge, namespace};
+use crate::commands::setup::kubeconfig::{Kubeconfig, List, namespace, normalize};
 
 /// The contexts that have the same cluster and user entries as the one that the user has named.
 pub(super) struct OldContexts {
@@ -17,7 +18,7 @@ pub(super) struct OldContexts {
     pub(super) cluster_name: String,
     pub(super) user_name: String,
     pub(super) server: String,
-    proxy_url: Option<String>,
+    pub(super) proxy_url: Option<String>,
     pub(super) user: Value,
 }
 
@@ -47,6 +48,27 @@ impl OldContexts {
                 .map(normalize)
                 .unwrap_or_default(),
         })
+    }
+
+    /// Refuses a context that has another cluster or user when its file is used alone, because the
+    /// comparison says nothing about those.
+    pub(super) fn require_unambiguous(&self, kubeconfig: &Kubeconfig) -> Result<(), ReplaceError> {
+        let entries = [
+            (List::Clusters, &self.cluster_name),
+            (List::Users, &self.user_name),
+        ];
+
+        for context in &self.names {
+            for (list, name) in entries {
+                if let Some(path) = kubeconfig.file_with_hidden_entry(context, list, name) {
+                    return Err(ReplaceError::HiddenEntry {
+                        entry: format!("{} {name}", list.settings_key()),
+                        path: path.into(),
+                    });
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Whether a comparison that was made for `other` also holds for these contexts. The user
@@ -134,13 +156,6 @@ impl Switch {
             ..Names::default()
         }
     }
-}
-
-/// Removes the members that are null, which `kubectl config` adds when it rewrites an entry.
-fn normalize(settings: &Value) -> Value {
-    let mut normalized = Value::Null;
-    merge(&mut normalized, settings.clone());
-    normalized
 }
 
 #[cfg(test)]

@@ -177,3 +177,45 @@ fn suggests_deleting_only_what_no_context_needs() {
         );
     }
 }
+
+#[test]
+fn refuses_a_context_whose_own_file_has_other_entries() {
+    let first = file(&[context("a", "prod", "oidc")]);
+    let check = |second: &Value| {
+        let kubeconfig = read(&[first.clone(), second.clone()]);
+        let old = OldContexts::find(&kubeconfig, "a").unwrap();
+        old.require_unambiguous(&kubeconfig)
+    };
+    let same = file(&[context("b", "prod", "oidc")]);
+    assert!(check(&same).is_ok());
+    assert!(check(&json!({"contexts": same["contexts"]})).is_ok());
+
+    for (pointer, key, entry) in [
+        ("/clusters/0/cluster", "server", "the cluster prod in"),
+        ("/users/0/user", "as", "the user oidc in"),
+    ] {
+        let mut second = same.clone();
+        second.pointer_mut(pointer).unwrap()[key] = "other".into();
+        let error = check(&second).unwrap_err().to_string();
+        assert!(error.contains(entry), "{error}");
+
+        second["contexts"] = json!([context("b", "tunnel", "admin")]);
+        assert!(check(&second).is_ok());
+    }
+}
+
+#[test]
+fn manual_steps_do_not_show_a_proxys_password() {
+    let mut config = file(&[context("a", "tunnel", "oidc")]);
+    config["clusters"][1]["cluster"]["proxy-url"] = "http://alice:secret@proxy".into();
+    let old = OldContexts::find(&read(&[config]), "a").unwrap();
+    let commands = Commands {
+        issuer: ISSUER,
+        kubeconfig: None,
+    };
+
+    let steps = commands.manual_steps("a", &old, &Names::default());
+
+    assert!(steps.contains("--proxy-url=<URL>"), "{steps}");
+    assert!(!steps.contains("secret"), "{steps}");
+}
