@@ -4,11 +4,11 @@ use std::fs;
 
 use gatepass_break_glass::kit::KitAlgorithm;
 use harness::break_glass::participant::{KeyKind, Participant};
-use harness::break_glass::quorum::{OPEN_ARGS, Quorum, emergency_sessions, path_arg};
+use harness::break_glass::quorum::{OPEN_ARGS, Quorum, YES, emergency_sessions, path_arg};
 use harness::issuer::findings::{credential_id, findings_for};
 use harness::net::pki::TestCa;
 use harness::system::process::until;
-use harness::system::terminal::{Terminal, YES};
+use harness::system::terminal::Terminal;
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;
 use serde_json::json;

@@ -232,6 +232,7 @@ fn login_beneath_our_own_command_is_laid_out_like_that_command() {
         ("pipe", "2>&1 | cat", false),
         ("json", "-o json", false),
     ] {
+        world.idp.set_user(name, &json!({"groups": ["dev"]}));
         let user = world.machine_via_gateway(name);
         user.configure(|config| config["browserWithoutTerminal"] = true.into());
 
