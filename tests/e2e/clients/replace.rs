@@ -8,6 +8,7 @@ use std::process::Command;
 use harness::client::machine::{CommandOutput, Machine};
 use harness::issuer::Issuer;
 use harness::kubernetes::cluster::{Cluster, base64};
+use harness::net::http::free_port;
 use harness::net::proxy::Proxy;
 use harness::system::process::{install_script, until};
 use harness::system::terminal::{Input, Terminal};
@@ -216,8 +217,15 @@ fn switches_the_clusters_contexts_once() {
     assert!(!messages.contains("delete-user") && !messages.contains("oidc-login clean"));
 
     let switched = alice.kubeconfig_text();
-    assert_contains(&alice.replace().expect_ok().stderr, "already uses Gatepass");
+    let messages = alice.replace().expect_ok().stderr;
+    assert_contains(&messages, "already uses Gatepass");
+    assert_contains(&messages, "without --from-kubelogin and --replace");
     assert_eq!(alice.kubeconfig_text(), switched);
+
+    // That command updates the entry that the switched contexts use.
+    alice.config(&["set-cluster", "switch", "--server=https://outdated.invalid"]);
+    alice.machine.gatepass(&["setup", url, "--yes"]).expect_ok();
+    assert_eq!(alice.view("prod"), format!("{url}  get-credential"));
 }
 
 #[test]
@@ -413,6 +421,21 @@ fn any_other_failure_replaces_nothing() {
         "oidc discovery error",
         "find out who you are with kubelogin",
     ]);
+
+    // The old server is unreachable.
+    let config = alice.machine.read_kubeconfig();
+    alice.kubelogin_logs_in_as(&world.cluster, "alice", &["dev"]);
+    alice.edit_kubeconfig(|config| {
+        config["clusters"][0]["cluster"]["server"] =
+            format!("https://127.0.0.1:{}", free_port()).into();
+    });
+    alice.assert_not_replaced(&["find out who you are with kubelogin"]);
+    alice.machine.write_kubeconfig(&config);
+
+    // kubelogin works for the identity, but fails for the comparison of the clusters.
+    let login = prints_certificate(&world.cluster, "alice", &["dev"]);
+    alice.kubelogin_runs(&format!("mkdir logged-in || exit 1; {login}"));
+    alice.assert_not_replaced(&["cannot read a namespace with kubelogin"]);
 
     // A 401 counts as such a failure if it is the new login that gets it.
     let direct = World::new(&DIRS, "failures-direct");

@@ -41,7 +41,9 @@ pub(super) async fn replace(
     let old = OldContexts::find(&kubeconfig, context)?;
     if !kubelogin::is_run_by(&old.user) && uses_issuer(command, context, ctx, env)? {
         ctx.say(&format!(
-            "the context {} already uses Gatepass with this issuer; nothing was changed",
+            "the context {} already uses Gatepass with this issuer; nothing was changed\
+             \n  to update the trust and the entry, as after a change of CA or identity provider, \
+             repeat the command without --from-kubelogin and --replace",
             Escaped(context)
         ));
         return Ok(());
