@@ -219,12 +219,13 @@ fn switches_the_clusters_contexts_once() {
     let switched = alice.kubeconfig_text();
     let messages = alice.replace().expect_ok().stderr;
     assert_contains(&messages, "already uses Gatepass");
-    assert_contains(&messages, "without --from-kubelogin and --replace");
+    assert_contains(&messages, "without --replace");
     assert_eq!(alice.kubeconfig_text(), switched);
 
     // That command updates the entry that the switched contexts use.
     alice.config(&["set-cluster", "switch", "--server=https://outdated.invalid"]);
-    alice.machine.gatepass(&["setup", url, "--yes"]).expect_ok();
+    let without_replace = ["setup", url, "--from-kubelogin=prod", "--yes"];
+    alice.machine.gatepass(&without_replace).expect_ok();
     assert_eq!(alice.view("prod"), format!("{url}  get-credential"));
 }
 

@@ -153,7 +153,18 @@ impl Kubeconfig {
         let own = entries.find(|entry| entry["name"] == name)?;
         let (_, effective) = self.find(list.key(), &name.into())?;
 
-        (normalize(own) != normalize(effective)).then_some(&file.path)
+        // `kubectl config` adds these settings to the file that it rewrites.
+        let comparable = |settings: &Value| {
+            let mut settings = normalize(settings);
+            if let Some(exec) = settings.get_mut("exec").and_then(Value::as_object_mut) {
+                exec.remove("interactiveMode");
+                exec.remove("provideClusterInfo");
+            }
+            settings
+        };
+        let differs =
+            comparable(&own[list.settings_key()]) != comparable(&effective[list.settings_key()]);
+        differs.then_some(&file.path)
     }
 
     pub fn current_context(&self) -> Option<&str> {

@@ -43,7 +43,7 @@ pub(super) async fn replace(
         ctx.say(&format!(
             "the context {} already uses Gatepass with this issuer; nothing was changed\
              \n  to update the trust and the entry, as after a change of CA or identity provider, \
-             repeat the command without --from-kubelogin and --replace",
+             repeat the command without --replace",
             Escaped(context)
         ));
         return Ok(());

@@ -100,8 +100,13 @@ impl Commands<'_> {
     /// `added` names the entries that `setup` adds without `--replace`.
     pub(super) fn manual_steps(&self, context: &str, old: &OldContexts, added: &Names) -> String {
         let setup = format!("gatepass setup {}", argument(self.issuer, "<URL>"));
-        let mut steps = vec![self.kubectl(&setup, &[], &[("from-kubelogin", context)])];
+        let entries = [("cluster", &*added.cluster), ("user", &*added.user)];
+        let mut steps = vec![
+            self.kubectl(&setup, &[], &[("from-kubelogin", context)]),
+            self.kubectl("config set-context", &[context], &entries),
+        ];
 
+        // This step comes last, because a shell runs the lines that follow an unfilled placeholder.
         if let Some(url) = &old.proxy_url {
             // Users send this output to others, so it must not contain the proxy's password.
             let url = if url.contains('@') {
@@ -113,11 +118,7 @@ impl Commands<'_> {
             steps.push(format!("{command} --proxy-url={url}"));
         }
 
-        steps.extend([
-            self.kubectl("config delete-context", &[context], &[]),
-            self.kubectl("config rename-context", &[&added.context, context], &[]),
-        ]);
-        // A pasted block must not delete the context after a failure. Windows PowerShell has no `&&`.
+        // A pasted block must not change the context after a failure. Windows PowerShell has no `&&`.
         steps.join(if cfg!(windows) { "" } else { " &&" })
     }
 

@@ -190,6 +190,12 @@ fn refuses_a_context_whose_own_file_has_other_entries() {
     assert!(check(&same).is_ok());
     assert!(check(&json!({"contexts": same["contexts"]})).is_ok());
 
+    let mut rewritten_by_kubectl = same.clone();
+    let exec = &mut rewritten_by_kubectl["users"][0]["user"]["exec"];
+    exec["interactiveMode"] = "IfAvailable".into();
+    exec["provideClusterInfo"] = false.into();
+    assert!(check(&rewritten_by_kubectl).is_ok());
+
     for (pointer, key, entry) in [
         ("/clusters/0/cluster", "server", "the cluster prod in"),
         ("/users/0/user", "as", "the user oidc in"),
@@ -216,6 +222,6 @@ fn manual_steps_do_not_show_a_proxys_password() {
 
     let steps = commands.manual_steps("a", &old, &Names::default());
 
-    assert!(steps.contains("--proxy-url=<URL>"), "{steps}");
+    assert!(steps.ends_with("--proxy-url=<URL>"), "{steps}");
     assert!(!steps.contains("secret"), "{steps}");
 }
