@@ -6,6 +6,7 @@ use harness::client::machine::{Machine, RunningCommand, groups};
 use harness::issuer::IssuerSetup;
 use harness::kubernetes::cluster::Cluster;
 use harness::net::http::{Http, runtime};
+use harness::net::http2::Http2Client;
 use harness::system::process::until;
 use harness::system::test_dirs::TestDirs;
 use harness::system::timing::assert_no_long_delay;
@@ -300,7 +301,8 @@ fn authorized_impersonation_records_both_users() {
 fn large_lists_or_slow_clients_block_no_one() {
     let world = World::with_webhooks(&DIRS, "many", IssuerSetup::enable_gateway);
     world.cluster.allow_list_pods("dev");
-    // The pod list exceeds all buffers along the path, so a response stays open until it is read.
+    // The pod list exceeds an HTTP/2 client's window, so a response stays open until it is read.
+    // Over HTTP/1.1 it may not, because recent kernels let a socket receive up to 32 MB.
     world.cluster.add_pods(0..10_000, 1500);
     let alice = world.machine_via_gateway("alice");
     let (http, token) = alice.credential_at_gateway(&world.issuer);
@@ -362,7 +364,10 @@ fn large_lists_or_slow_clients_block_no_one() {
             )
         })
         .collect();
-    let _unread: Vec<_> = (0..10).map(|_| http.open(&url, &headers)).collect();
+    let (identity, _) = alice.identity_at_gateway(&world.issuer);
+    let issuer = &world.issuer;
+    let client = Http2Client::connect(issuer.direct_port(), &issuer.serving_ca, &identity);
+    let _unread: Vec<_> = (0..10).map(|_| client.get(PODS).response()).collect();
     assert!(open_requests(&world.issuer.metrics()) >= 160);
     let bob = world.machine_via_gateway("bob");
     bob.kubectl(&["get", "pods", "p7"]).expect_ok();
