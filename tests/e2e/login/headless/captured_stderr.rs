@@ -104,7 +104,8 @@ fn relayed_prompt_appears_once() {
         script.type_line(&log_in_on_other_device(&machine, &url));
 
         let screen = script.finish().output;
-        assert_eq!(screen.matches(URL_PROMPT).count(), 1, "{screen}");
+        let unwrapped = Vec::from_iter(screen.split_whitespace()).join(" ");
+        assert_eq!(unwrapped.matches(URL_PROMPT).count(), 1, "{screen}");
     }
 }
 
