@@ -259,6 +259,12 @@ class Runner(Checkout):
         self.assertNotIn("Retrying", self.run_failing_test("login::parallel::a", "two logins", 1))
         self.assertNotIn("Retrying", self.run_failing_test("security::a", CRASH, 1))
 
+    def test_retries_a_test_whose_resumed_keyring_crashed(self) -> None:
+        name = "sessions::logout::deletes_kernel_credential_if_keyring_hangs"
+
+        self.assertIn("Retrying", self.run_failing_test(name, CRASH, 1))
+        self.assertNotIn("Retrying", self.run_failing_test(name, "a credential is left", 1))
+
     def test_names_skipped_tests_and_fails_them_in_ci(self) -> None:
         panic = "panicked:\nskipped: needs keyctl\n"
         self.assertIn("a::b: needs keyctl", self.run_failing_test("a::b", panic, 0))
