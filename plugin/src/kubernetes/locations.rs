@@ -11,7 +11,11 @@ pub fn kubeconfig_files(path: Option<&Path>, env: &Environment) -> Vec<PathBuf> 
     if let Some(path) = path.or(env.kubeconfig_flag.as_deref().map(Path::new)) {
         return vec![expand_tilde(path)];
     }
+    default_kubeconfig_files(env)
+}
 
+/// The files that kubectl reads without `--kubeconfig`.
+pub fn default_kubeconfig_files(env: &Environment) -> Vec<PathBuf> {
     let mut paths: Vec<_> = split_paths(env.var("KUBECONFIG").unwrap_or_default())
         .filter(|path| !path.as_os_str().is_empty())
         .collect();

@@ -230,6 +230,54 @@ fn switches_the_clusters_contexts_once() {
 }
 
 #[test]
+fn repairs_the_entry_of_the_named_context_among_several() {
+    let world = World::behind_gateway(&DIRS, "repair");
+    let alice = User::new(&world, &world.cluster, &["dev"]);
+    let proxy = Proxy::start();
+    alice.edit_kubeconfig(|config| {
+        config["clusters"][0]["cluster"]["proxy-url"] = format!("http://{}", proxy.address).into();
+    });
+    let without_replace = ["setup", &world.issuer.url, "--from-kubelogin=prod", "--yes"];
+    alice.machine.gatepass(&without_replace).expect_ok();
+    alice.replace().expect_ok();
+
+    let outdated_ca = base64(&world.cluster.ca);
+    let setting = "clusters.repair-gatepass.certificate-authority-data";
+    alice.config(&["set", setting, &outdated_ca]);
+    let whoami = ["auth", "whoami", "--context=prod"];
+    alice.machine.kubectl(&whoami).expect_refused(&["x509"]);
+
+    alice.machine.gatepass(&without_replace).expect_ok();
+
+    alice.machine.kubectl(&whoami).expect_ok();
+}
+
+#[test]
+fn switching_one_file_considers_the_others_in_kubeconfig() {
+    let world = World::behind_gateway(&DIRS, "one-file");
+    let mut alice = User::new(&world, &world.cluster, &["dev"]);
+    let [first, second] = ["first", "kubeconfig"].map(|name| alice.machine.dir.join(name));
+
+    // The first file has an unrelated cluster with the name of the issuer's.
+    let mut config = alice.machine.read_kubeconfig();
+    config["clusters"] = json!([{"name": "one-file", "cluster": {"server": "https://a.invalid"}}]);
+    config["contexts"] = json!([{"name": "a", "context": {"cluster": "one-file", "user": "oidc"}}]);
+    fs::write(&first, config.to_string()).expect("the directory is writable");
+    alice.edit_kubeconfig(|config| config["contexts"] = json!([config["contexts"][0]]));
+    let both = format!("{}:{}", first.display(), second.display());
+    alice.machine.set_env("KUBECONFIG", &both);
+
+    let only_second = format!("--kubeconfig={}", second.display());
+    let mut command = alice.setup_command(&["--from-kubelogin=prod", "--yes", &only_second]);
+    let messages = alice.machine.run(&mut command).expect_ok().stderr;
+
+    let url = &world.issuer.url;
+    assert_eq!(alice.view("prod"), format!("{url}  get-credential"));
+    assert_contains(&messages, "delete-cluster api");
+    assert!(!messages.contains("oidc-login clean"), "{messages}");
+}
+
+#[test]
 fn printed_commands_undo_a_switch_in_direct_mode() {
     let world = World::new(&DIRS, "direct");
     let alice = User::new(&world, &world.cluster, &["newcomers"]);

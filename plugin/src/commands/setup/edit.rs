@@ -60,8 +60,9 @@ impl Edit<'_> {
 
     pub(super) fn names(&self, kubeconfig: &Kubeconfig) -> Result<Names, SetupError> {
         let preferred = &self.discovery.cluster.name;
-        let mut names = kubeconfig.names(preferred, &self.pins.url, &self.server);
-        if let Some(source) = &self.command.from_kubelogin {
+        let source = self.command.from_kubelogin.as_deref();
+        let mut names = kubeconfig.names(preferred, &self.pins.url, &self.server, source);
+        if let Some(source) = source {
             names.context = kubeconfig.migrated_context_name(source, &names)?;
         }
         Ok(names)

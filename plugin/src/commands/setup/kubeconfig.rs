@@ -11,7 +11,7 @@ use super::SetupError;
 use super::entries::{Names, PROFILE_FLAG};
 use super::yaml_file::YamlFile;
 use crate::kubernetes::kubeconfig::effective_entries;
-use crate::kubernetes::locations::kubeconfig_files;
+use crate::kubernetes::locations::{default_kubeconfig_files, is_special_file, kubeconfig_files};
 
 /// The lists of named entries in a kubeconfig.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -59,6 +59,20 @@ impl Kubeconfig {
             }),
             None => Ok(Self { files }),
         }
+    }
+
+    /// Reads the files of `KUBECONFIG` that `--kubeconfig` has excluded, as far as they are readable.
+    pub(super) fn excluded_files(&self, env: &Environment) -> Self {
+        let is_included = |path: &Path| {
+            let path = path.canonicalize().ok();
+            (self.files.iter()).any(|file| file.path.canonicalize().ok() == path)
+        };
+
+        let files = (default_kubeconfig_files(env).iter())
+            .filter(|path| !is_included(path) && !is_special_file(path))
+            .filter_map(|path| YamlFile::read(path).ok())
+            .collect();
+        Self { files }
     }
 
     pub(super) fn into_changed_files(self) -> Vec<YamlFile> {
@@ -177,8 +191,15 @@ impl Kubeconfig {
 
     /// Picks the names of the entries for the cluster that an issuer calls `preferred`. If the user
     /// or the issuer has renamed what an earlier run wrote, returns the current names. `server` has
-    /// the settings of the new cluster entry.
-    pub(super) fn names(&self, preferred: &str, issuer: &str, server: &Value) -> Names {
+    /// the settings of the new cluster entry. If several entries qualify, those of the context
+    /// `source` are preferred.
+    pub(super) fn names(
+        &self,
+        preferred: &str,
+        issuer: &str,
+        server: &Value,
+        source: Option<&str>,
+    ) -> Names {
         let name = self.available_name(preferred, issuer);
         let contexts = self.entries(List::Contexts).into_iter();
         let own_contexts = contexts.filter_map(|(context, settings)| {
@@ -198,8 +219,13 @@ impl Kubeconfig {
             is_own.then_some((context, cluster, has_own_user.then_some(user)))
         });
 
-        let best = own_contexts.min_by_key(|&(context, cluster, _)| {
+        let source = source.and_then(|source| self.context(source).ok());
+        let best = own_contexts.min_by_key(|&(context, cluster, user)| {
+            let has_entries_of_source = source.is_some_and(|source| {
+                source["cluster"] == cluster && user.is_some_and(|user| source["user"] == user)
+            });
             (
+                !has_entries_of_source,
                 context != name,
                 cluster != name,
                 Some(context) != self.current_context(),

@@ -42,8 +42,8 @@ pub(super) async fn replace(
     if !kubelogin::is_run_by(&old.user) && uses_issuer(command, context, ctx, env)? {
         ctx.say(&format!(
             "the context {} already uses Gatepass with this issuer; nothing was changed\
-             \n  to update the trust and the entry, as after a change of CA or identity provider, \
-             repeat the command without --replace",
+             \n  to update the trust and the entry, as after a change of the issuer's CA or \
+             identity provider, repeat the command without --replace",
             Escaped(context)
         ));
         return Ok(());
@@ -56,8 +56,17 @@ pub(super) async fn replace(
 
     let proposal = Proposal::fetch(command, ctx).await?;
     let edit = proposal.edit(command, ctx, env, &kubeconfig).await?;
+    let switch = Switch::new(old, &edit, kubeconfig.excluded_files(env));
+
+    let path = command.kubeconfig.as_deref().map(expand_tilde);
+    let path = path.as_deref().map(|path| path.to_string_lossy());
+    let commands = report::Commands {
+        issuer: ctx.issuer.as_str(),
+        kubeconfig: path.as_deref(),
+    };
     let added_names = edit.names(&kubeconfig)?;
-    let switch = Switch::new(old, &edit);
+    let manual_steps = commands.manual_steps(context, &switch, &added_names, &kubeconfig);
+
     switch.apply_to(&mut kubeconfig);
     let files = kubeconfig.into_changed_files();
 
@@ -87,13 +96,6 @@ pub(super) async fn replace(
         kuberc.write()?;
     }
 
-    let path = command.kubeconfig.as_deref().map(expand_tilde);
-    let path = path.as_deref().map(|path| path.to_string_lossy());
-    let commands = report::Commands {
-        issuer: ctx.issuer.as_str(),
-        kubeconfig: path.as_deref(),
-    };
-    let manual_steps = commands.manual_steps(context, &switch.old, &added_names);
     let old_connection = Connection::to_context(context, path.as_deref());
     verify(command, ctx, &switch, &old_connection, manual_steps).await?;
 
@@ -106,7 +108,7 @@ pub(super) async fn replace(
             return Err(SetupError::ConcurrentChange);
         }
         switch.apply_to(&mut kubeconfig);
-        switched = Some(commands.after_switch(&switch.old, &kubeconfig));
+        switched = Some(commands.after_switch(&switch, &kubeconfig));
         Ok(kubeconfig.into_changed_files())
     };
     let files = edit_again().and_then(|files| prepare_all(&files));

@@ -43,8 +43,8 @@ pub(super) enum ReplaceError {
     )]
     HiddenEntry { entry: String, path: PathBuf },
     #[error(
-        "GATEPASS_PROFILE selects a profile that the switched contexts would not use; nothing was \
-         written"
+        "GATEPASS_PROFILE selects another profile, but setup compares only the default one; \
+         nothing was written"
     )]
     OtherProfile,
     #[error("cannot write a temporary file: {0}; no context was changed")]
@@ -125,7 +125,6 @@ impl CommandError for ReplaceError {
     fn hint(&self) -> Option<String> {
         const CHECK_CONTEXT: &str =
             "check that you have named the right context, and used this cluster's setup command";
-        const BY_HAND: &str = "switch by hand, stopping if a command fails";
 
         Some(match self {
             Self::NotKubelogin(_) => {
@@ -139,7 +138,9 @@ impl CommandError for ReplaceError {
             }
             Self::HiddenEntry { .. } => "switch one file at a time, with --kubeconfig".into(),
             Self::OtherProfile => {
-                "unset GATEPASS_PROFILE, or omit --replace to add a second context".into()
+                "unset GATEPASS_PROFILE, or omit --replace to add a second context. Wherever that \
+                 variable is set, the switched contexts use its profile"
+                    .into()
             }
             Self::NoKubectl(_) => Failure::NotInstalled.hint()?.into(),
             Self::NoIdentity {
@@ -147,7 +148,7 @@ impl CommandError for ReplaceError {
                 ..
             } => format!(
                 "fix the error above, and run the command again. If kubelogin or its server is \
-                 gone for good, {BY_HAND}:{steps}"
+                 gone for good, {steps}"
             ),
             Self::NoIdentity { source, .. } if source.failure().is_unauthorized() => {
                 format!("{CHECK_CONTEXT}; if so, send these messages to your platform team")
@@ -164,12 +165,12 @@ impl CommandError for ReplaceError {
                  \n  once they have corrected it, or if you used the wrong account, log in again \
                  and then repeat the setup command:\
                  \n    kubectl gatepass login {}\
-                 \n  if they intend the change, {BY_HAND}:{manual_steps}",
+                 \n  if they intend the change, {manual_steps}",
                 argument(issuer.as_str(), "<URL>")
             ),
             Self::OtherCluster => CHECK_CONTEXT.into(),
             Self::OtherAccess { manual_steps } => {
-                format!("{CHECK_CONTEXT}. If you are sure, {BY_HAND}:{manual_steps}")
+                format!("{CHECK_CONTEXT}. If you are sure, {manual_steps}")
             }
             Self::TemporaryFile(_) | Self::Malformed(_) | Self::Declined => return None,
         })

@@ -97,8 +97,25 @@ pub(super) struct Commands<'a> {
 }
 
 impl Commands<'_> {
-    /// `added` names the entries that `setup` adds without `--replace`.
-    pub(super) fn manual_steps(&self, context: &str, old: &OldContexts, added: &Names) -> String {
+    /// Completes a hint with the way to switch by hand. `added` names the entries that `setup`
+    /// writes to `kubeconfig` without `--replace`.
+    pub(super) fn manual_steps(
+        &self,
+        context: &str,
+        switch: &Switch,
+        added: &Names,
+        kubeconfig: &Kubeconfig,
+    ) -> String {
+        if switch.conflicts_with(added, kubeconfig) {
+            return format!(
+                "give the context its own copies of the cluster {} and the user {} in your \
+                 kubeconfig. Adapt the copies, because those entries have another address or \
+                 profile",
+                Escaped(&added.cluster),
+                Escaped(&added.user)
+            );
+        }
+
         let setup = format!("gatepass setup {}", argument(self.issuer, "<URL>"));
         let entries = [("cluster", &*added.cluster), ("user", &*added.user)];
         let mut steps = vec![
@@ -107,7 +124,7 @@ impl Commands<'_> {
         ];
 
         // This step comes last, because a shell runs the lines that follow an unfilled placeholder.
-        if let Some(url) = &old.proxy_url {
+        if let Some(url) = &switch.old.proxy_url {
             // Users send this output to others, so it must not contain the proxy's password.
             let url = if url.contains('@') {
                 "<URL>".into()
@@ -119,11 +136,13 @@ impl Commands<'_> {
         }
 
         // A pasted block must not change the context after a failure. Windows PowerShell has no `&&`.
-        steps.join(if cfg!(windows) { "" } else { " &&" })
+        let steps = steps.join(if cfg!(windows) { "" } else { " &&" });
+        format!("switch by hand, stopping if a command fails:{steps}")
     }
 
     /// Says how to undo the switch, and how to delete what no context in `kubeconfig` needs.
-    pub(super) fn after_switch(&self, old: &OldContexts, kubeconfig: &Kubeconfig) -> String {
+    pub(super) fn after_switch(&self, switch: &Switch, kubeconfig: &Kubeconfig) -> String {
+        let old = &switch.old;
         let mut text = match old.names.len() {
             1 => "done; the context now uses Gatepass".to_owned(),
             count => format!("done; {count} contexts now use Gatepass"),
@@ -135,7 +154,7 @@ impl Commands<'_> {
             text += &self.kubectl("config set-context", &[name], &entries);
         }
 
-        let cleanup = self.cleanup(old, kubeconfig);
+        let cleanup = self.cleanup(old, [kubeconfig, &switch.excluded_files]);
         if !cleanup.is_empty() {
             text += "\n\nonce you are sure, delete what this kubeconfig no longer needs:";
             text += &cleanup;
@@ -144,10 +163,12 @@ impl Commands<'_> {
     }
 
     /// A context counts even if an earlier file hides it, because its file may be used alone.
-    fn cleanup(&self, old: &OldContexts, kubeconfig: &Kubeconfig) -> String {
+    fn cleanup(&self, old: &OldContexts, kubeconfigs: [&Kubeconfig; 2]) -> String {
+        let entries = |list| {
+            (kubeconfigs.iter()).flat_map(move |kubeconfig| kubeconfig.entries_of_all_files(list))
+        };
         let is_used = |key: &str, name: &str| {
-            let mut contexts = kubeconfig.entries_of_all_files(List::Contexts);
-            contexts.any(|(_, context)| context[key] == name)
+            entries(List::Contexts).any(|(_, context)| context[key] == name)
         };
 
         let mut commands = String::new();
@@ -159,7 +180,7 @@ impl Commands<'_> {
         }
 
         // `clean` deletes the tokens of all clusters.
-        let mut users = kubeconfig.entries_of_all_files(List::Users);
+        let mut users = entries(List::Users);
         if !users.any(|(name, user)| kubelogin::is_run_by(user) && is_used("user", name)) {
             commands += &format!("\n    {}", kubelogin::clean_command(&old.user));
         }

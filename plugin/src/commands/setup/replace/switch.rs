@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::error::ReplaceError;
 use crate::commands::setup::SetupError;
 use crate::commands::setup::edit::Edit;
-use crate::commands::setup::entries::{Names, context_entry, entries};
+use crate::commands::setup::entries::{Names, context_entry, entries, profile_argument};
 use crate::commands::setup::kubeconfig::{Kubeconfig, List, namespace, normalize};
 
 /// The contexts that have the same cluster and user entries as the one that the user has named.
@@ -93,12 +93,14 @@ pub(super) struct Switch {
     pub(super) cluster: Value,
     /// The settings of the new user entry.
     pub(super) user: Value,
+    /// Files that stay unchanged, but that kubectl usually merges with the changed ones.
+    pub(super) excluded_files: Kubeconfig,
     preferred_name: String,
     issuer: String,
 }
 
 impl Switch {
-    pub(super) fn new(old: OldContexts, edit: &Edit<'_>) -> Self {
+    pub(super) fn new(old: OldContexts, edit: &Edit<'_>, excluded_files: Kubeconfig) -> Self {
         let mut server = edit.server.clone();
         server["proxy-url"] = json!(old.proxy_url);
         let entries = entries(
@@ -114,6 +116,7 @@ impl Switch {
             old,
             cluster: normalize(&entries["clusters"][0]["cluster"]),
             user: normalize(&entries["users"][0]["user"]),
+            excluded_files,
             preferred_name: edit.discovery.cluster.name.clone(),
             issuer: edit.pins.url.clone(),
         }
@@ -133,10 +136,22 @@ impl Switch {
         }
     }
 
+    /// Whether a switch by hand to the entries `names` would change the address of other contexts,
+    /// or give this one a profile that was not compared.
+    pub(super) fn conflicts_with(&self, names: &Names, kubeconfig: &Kubeconfig) -> bool {
+        let cluster = kubeconfig.cluster(&names.cluster);
+        let has_other_address =
+            cluster.is_ok_and(|cluster| cluster["server"] != self.cluster["server"]);
+        let profile = kubeconfig.user(&names.user).and_then(profile_argument);
+
+        has_other_address || profile.is_some()
+    }
+
     /// Reuses an existing entry only if it needs no change, because other contexts may use it.
     fn entry_names(&self, kubeconfig: &Kubeconfig) -> Names {
         let is_taken = |list, name: &str, wanted: &Value| {
-            let mut entries = kubeconfig.entries_of_all_files(list);
+            let excluded = self.excluded_files.entries_of_all_files(list);
+            let mut entries = kubeconfig.entries_of_all_files(list).chain(excluded);
             entries.any(|(other, settings)| other == name && normalize(settings) != *wanted)
         };
 

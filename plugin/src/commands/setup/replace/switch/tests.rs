@@ -7,6 +7,10 @@ use super::*;
 use crate::commands::setup::replace::report::Commands;
 
 const ISSUER: &str = "https://gatepass.example.com";
+const COMMANDS: Commands<'_> = Commands {
+    issuer: ISSUER,
+    kubeconfig: None,
+};
 
 fn read(files: &[Value]) -> Kubeconfig {
     let dir = tempfile::tempdir().unwrap();
@@ -40,24 +44,29 @@ fn file(contexts: &[Value]) -> Value {
     })
 }
 
-/// Switches `name` to an issuer that calls its cluster `prod`, and returns the files.
-fn switch(files: &[Value], name: &str) -> Vec<Value> {
-    let mut kubeconfig = read(files);
-    let old = OldContexts::find(&kubeconfig, name).unwrap();
+/// Plans a switch of `name` to an issuer that calls its cluster `prod`.
+fn plan(files: &[Value], name: &str) -> Switch {
+    let old = OldContexts::find(&read(files), name).unwrap();
     let cluster = json!({
         "server": ISSUER,
         "proxy-url": old.proxy_url,
         "extensions": [{"name": "exec", "extension": {"issuer": ISSUER}}],
     });
-    let switch = Switch {
+    Switch {
         old,
         cluster: normalize(&cluster),
         user: json!({"exec": {"args": ["get-credential", "--issuer", ISSUER]}}),
+        excluded_files: Kubeconfig { files: Vec::new() },
         preferred_name: "prod".into(),
         issuer: ISSUER.into(),
-    };
+    }
+}
 
-    switch.apply_to(&mut kubeconfig);
+/// Switches `name`, and returns the files.
+fn switch(files: &[Value], name: &str) -> Vec<Value> {
+    let mut kubeconfig = read(files);
+    plan(files, name).apply_to(&mut kubeconfig);
+
     let files = kubeconfig.files.into_iter();
     files.map(|mut file| file.documents.remove(0)).collect()
 }
@@ -145,10 +154,6 @@ fn reuses_an_entry_only_if_it_needs_no_change() {
 
 #[test]
 fn suggests_deleting_only_what_no_context_needs() {
-    let commands = Commands {
-        issuer: ISSUER,
-        kubeconfig: None,
-    };
     let suggestions = [
         "delete-cluster prod",
         "delete-user oidc",
@@ -166,9 +171,8 @@ fn suggests_deleting_only_what_no_context_needs() {
             file(&[context("a", "prod", "oidc")]),
             json!({"contexts": [other]}),
         ];
-        let old = OldContexts::find(&read(&before), "a").unwrap();
 
-        let text = commands.after_switch(&old, &read(&switch(&before, "a")));
+        let text = COMMANDS.after_switch(&plan(&before, "a"), &read(&switch(&before, "a")));
 
         assert_eq!(
             suggestions.map(|command| text.contains(command)),
@@ -214,14 +218,39 @@ fn refuses_a_context_whose_own_file_has_other_entries() {
 fn manual_steps_do_not_show_a_proxys_password() {
     let mut config = file(&[context("a", "tunnel", "oidc")]);
     config["clusters"][1]["cluster"]["proxy-url"] = "http://alice:secret@proxy".into();
-    let old = OldContexts::find(&read(&[config]), "a").unwrap();
-    let commands = Commands {
-        issuer: ISSUER,
-        kubeconfig: None,
-    };
+    let files = [config];
 
-    let steps = commands.manual_steps("a", &old, &Names::default());
+    let steps = COMMANDS.manual_steps("a", &plan(&files, "a"), &Names::default(), &read(&files));
 
     assert!(steps.ends_with("--proxy-url=<URL>"), "{steps}");
     assert!(!steps.contains("secret"), "{steps}");
+}
+
+#[test]
+fn manual_steps_do_not_reuse_entries_with_another_address_or_profile() {
+    let before = [file(&[
+        context("office", "prod", "oidc"),
+        context("home", "tunnel", "oidc"),
+    ])];
+    let office_switched = switch(&before, "office").remove(0);
+    let added = Names {
+        cluster: "prod-gatepass".into(),
+        user: "gatepass-prod-gatepass".into(),
+        ..Names::default()
+    };
+    let has_commands = |file: Value| {
+        let files = [file];
+        let steps = COMMANDS.manual_steps("home", &plan(&files, "home"), &added, &read(&files));
+        steps.contains("set-context")
+    };
+    assert!(has_commands(office_switched.clone()));
+
+    for (pointer, value) in [
+        ("/clusters/2/cluster/server", json!("https://other-route")),
+        ("/users/1/user/exec/args", json!(["--profile", "admin"])),
+    ] {
+        let mut file = office_switched.clone();
+        *file.pointer_mut(pointer).unwrap() = value;
+        assert!(!has_commands(file), "{pointer}");
+    }
 }
