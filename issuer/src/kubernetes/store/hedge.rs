@@ -12,7 +12,7 @@ use futures_util::future::{Either, select};
 use tokio::time::timeout;
 
 /// How long the first attempt runs alone. A healthy API server responds much sooner.
-const HEDGE_DELAY: Duration = Duration::from_secs(2);
+pub(super) const HEDGE_DELAY: Duration = Duration::from_secs(2);
 
 pub(super) trait CallError {
     /// Whether the call may succeed on another connection.

@@ -15,9 +15,10 @@ use gatepass_core::token::marker::MarkerKeys;
 use kube::Client;
 use kube::api::{DeleteParams, ListParams, ObjectMeta, PostParams, ResourceExt as _, WatchParams};
 use kube::core::response::reason::CONFLICT;
+use tokio::time::Instant;
 
 use super::error_message;
-use super::hedge::{CallError as _, hedged};
+use super::hedge::{CallError as _, HEDGE_DELAY, hedged};
 use super::object::Object;
 use super::resource::{ResourceClient, WatchChange};
 use crate::kubernetes::lookup::get_if_exists;
@@ -168,6 +169,7 @@ impl SudoRequests {
         cluster: &Cluster,
         attempt: impl Fn(&'a ResourceClient) -> F,
     ) -> kube::Result<()> {
+        let start = Instant::now();
         let Err(error) = self.call(attempt).await else {
             return Ok(());
         };
@@ -175,9 +177,13 @@ impl SudoRequests {
         // If one attempt is stored but loses its response, the other gets a conflict. The caller
         // would then grant a role without a notification.
         let is_conflict = matches!(&error, kube::Error::Api(status) if status.code == 409);
-        if is_conflict || error.is_retryable() {
+        let has_sent_both = start.elapsed() >= HEDGE_DELAY;
+        if (is_conflict && has_sent_both) || error.is_retryable() {
+            // A request in memory has fields that are not stored, so compare the stored forms.
+            let keys = &cluster.hmac_keys;
             let stored = self.get(&request.id(), cluster).await;
-            if stored.is_ok_and(|stored| stored.request == *request) {
+            if stored.is_ok_and(|stored| stored.request.to_object(keys) == request.to_object(keys))
+            {
                 return Ok(());
             }
         }

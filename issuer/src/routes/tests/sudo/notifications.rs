@@ -1,6 +1,7 @@
 //! The notifications that are queued when a sudo request changes.
 
 use super::*;
+use crate::kubernetes::store::WriteOutcome;
 use crate::kubernetes::store::fake::NewConnections;
 
 fn notifying_issuer() -> TestIssuer {
@@ -88,4 +89,37 @@ async fn notifies_of_writes_that_are_stored_but_lose_their_response() {
     bob.approve(&id).await.assert_state("granted");
 
     assert_eq!(issuer.outbox.drain(), ["sudo.requested", "sudo.granted"]);
+}
+
+#[tokio::test]
+async fn notifies_of_a_denial_that_is_stored_but_loses_its_response() {
+    let mut issuer = notifying_issuer();
+    let fault = NewConnections::LoseResponses;
+    issuer.api_server.set_new_connections(fault);
+    let (mut alice, mut bob) = alice_and_bob(&issuer);
+
+    let id = alice.request_role("admin").await;
+    let outcome = bob.send_action(&json!({"deny": id})).await;
+
+    outcome.assert_state("denied");
+    assert_eq!(issuer.outbox.drain(), ["sudo.requested", "sudo.denied"]);
+}
+
+/// Each write that counts as done sends a notification.
+#[tokio::test]
+async fn equal_write_of_another_call_is_a_conflict() {
+    let issuer = issuer();
+    let id = alice_and_bob(&issuer).0.request_role("admin").await;
+    let requests = &issuer.app.store.sudo_requests;
+    let cluster = &issuer.app.config.load().cluster;
+    let first = requests.get(&id, cluster).await.unwrap();
+    let second = requests.get(&id, cluster).await.unwrap();
+    let request = first.request.clone();
+
+    let outcomes = [
+        requests.replace(first, &request, cluster).await.unwrap(),
+        requests.replace(second, &request, cluster).await.unwrap(),
+    ];
+
+    assert_eq!(outcomes, [WriteOutcome::Done, WriteOutcome::Conflict]);
 }
