@@ -175,7 +175,8 @@ impl SudoRequests {
         };
 
         // If one attempt is stored but loses its response, the other gets a conflict. The caller
-        // would then grant a role without a notification.
+        // would then grant a role without a notification. A slow conflict with an equal write of
+        // another call looks the same, and costs only a duplicate notification.
         let is_conflict = matches!(&error, kube::Error::Api(status) if status.code == 409);
         let has_sent_both = start.elapsed() >= HEDGE_DELAY;
         if (is_conflict && has_sent_both) || error.is_retryable() {

@@ -191,8 +191,8 @@ impl Kubeconfig {
 
     /// Picks the names of the entries for the cluster that an issuer calls `preferred`. If the user
     /// or the issuer has renamed what an earlier run wrote, returns the current names. `server` has
-    /// the settings of the new cluster entry. If several entries qualify, those of the context
-    /// `source` are preferred.
+    /// the settings of the new cluster entry. If several cluster entries qualify, that of the
+    /// context `source` is preferred.
     pub(super) fn names(
         &self,
         preferred: &str,
@@ -220,12 +220,9 @@ impl Kubeconfig {
         });
 
         let source = source.and_then(|source| self.context(source).ok());
-        let best = own_contexts.min_by_key(|&(context, cluster, user)| {
-            let has_entries_of_source = source.is_some_and(|source| {
-                source["cluster"] == cluster && user.is_some_and(|user| source["user"] == user)
-            });
+        let best = own_contexts.min_by_key(|&(context, cluster, _)| {
             (
-                !has_entries_of_source,
+                source.is_none_or(|source| source["cluster"] != cluster),
                 context != name,
                 cluster != name,
                 Some(context) != self.current_context(),

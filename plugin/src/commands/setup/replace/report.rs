@@ -108,9 +108,8 @@ impl Commands<'_> {
     ) -> String {
         if switch.conflicts_with(added, kubeconfig) {
             return format!(
-                "give the context its own copies of the cluster {} and the user {} in your \
-                 kubeconfig. Adapt the copies, because those entries have another address or \
-                 profile",
+                "edit your kubeconfig by hand. Without --replace, setup would use the cluster {} \
+                 and the user {}, but one of them exists with another address or profile",
                 Escaped(&added.cluster),
                 Escaped(&added.user)
             );

@@ -136,15 +136,17 @@ impl Switch {
         }
     }
 
-    /// Whether a switch by hand to the entries `names` would change the address of other contexts,
-    /// or give this one a profile that was not compared.
+    /// Whether a switch by hand to the entries `names` would give a context another address, or a
+    /// profile that was not compared.
     pub(super) fn conflicts_with(&self, names: &Names, kubeconfig: &Kubeconfig) -> bool {
-        let cluster = kubeconfig.cluster(&names.cluster);
-        let has_other_address =
-            cluster.is_ok_and(|cluster| cluster["server"] != self.cluster["server"]);
-        let profile = kubeconfig.user(&names.user).and_then(profile_argument);
+        [kubeconfig, &self.excluded_files].iter().any(|kubeconfig| {
+            let cluster = kubeconfig.cluster(&names.cluster);
+            let has_other_address =
+                cluster.is_ok_and(|cluster| cluster["server"] != self.cluster["server"]);
+            let profile = kubeconfig.user(&names.user).and_then(profile_argument);
 
-        has_other_address || profile.is_some()
+            has_other_address || profile.is_some()
+        })
     }
 
     /// Reuses an existing entry only if it needs no change, because other contexts may use it.

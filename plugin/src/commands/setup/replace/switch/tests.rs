@@ -227,6 +227,24 @@ fn manual_steps_do_not_show_a_proxys_password() {
 }
 
 #[test]
+fn manual_steps_do_not_use_a_name_that_an_excluded_file_has() {
+    let files = [file(&[context("a", "prod", "oidc")])];
+    let unrelated = json!({"clusters": [{"name": "new", "cluster": {"server": "https://other"}}]});
+    let switch = Switch {
+        excluded_files: read(&[unrelated]),
+        ..plan(&files, "a")
+    };
+    let added = Names {
+        cluster: "new".into(),
+        ..Names::default()
+    };
+
+    let steps = COMMANDS.manual_steps("a", &switch, &added, &read(&files));
+
+    assert!(!steps.contains("set-context"), "{steps}");
+}
+
+#[test]
 fn manual_steps_do_not_reuse_entries_with_another_address_or_profile() {
     let before = [file(&[
         context("office", "prod", "oidc"),
