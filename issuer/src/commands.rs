@@ -150,15 +150,20 @@ fn run_check(config_file: &Path, online: bool, clock: Clock) -> Result<(), Comma
     } else {
         ("loads, but has problems", Tone::Warning)
     };
-    let screen = Screen::stdout().unwrap_or_default();
-    let header = format!(
-        "{} {}\n",
-        config_file.display(),
-        screen.paint(tone, verdict)
-    );
+    let file = config_file.display();
+    let cluster = describe_cluster(&config);
+    let keys = describe_claims_and_keys(&configuration, &config, clock());
+
+    // In a pipe, scripts read the cluster's ID from the first line.
+    let (header, summary) = match Screen::stdout() {
+        Some(screen) => (
+            format!("{file} {}\n", screen.paint(tone, verdict)),
+            screen.wrap(&format!("Configured: {cluster}\n{keys}"), 2),
+        ),
+        None => (format!("{file} {verdict}: {cluster}\n"), keys),
+    };
     write_check_output(&header)?;
 
-    let summary = screen.wrap(&summarize(&configuration, &config, clock()), 2);
     if online {
         results.extend(online_results(&configuration, &config, clock)?);
     }
@@ -172,14 +177,20 @@ fn run_check(config_file: &Path, online: bool, clock: Clock) -> Result<(), Comma
     outcome
 }
 
-/// Describes the cluster, the claims that it requires, and its keys.
-fn summarize(configuration: &Configuration, config: &RuntimeConfig, now: Timestamp) -> String {
+fn describe_cluster(config: &RuntimeConfig) -> String {
     let cluster = &config.cluster;
+    let providers = quantity(cluster.authenticators.len() as u64, "identity provider");
+    format!("cluster {}, {providers}", cluster.id)
+}
+
+fn describe_claims_and_keys(
+    configuration: &Configuration,
+    config: &RuntimeConfig,
+    now: Timestamp,
+) -> String {
     format!(
-        "Configured: cluster {}, {}\n{}{}\n{}",
-        cluster.id,
-        quantity(cluster.authenticators.len() as u64, "identity provider"),
-        check::required_claims::describe(cluster),
+        "{}{}\n{}",
+        check::required_claims::describe(&config.cluster),
         rotate::describe(&config.keys, now),
         check::algorithms::describe(configuration, config, now),
     )

@@ -111,7 +111,7 @@ fn commands_exit_as_documented() {
     assert_eq!(run(&["--version"]), (Some(0), version, String::new()));
     let (code, stdout, _) = run(&["check", "--config", &config]);
     assert!(
-        code == Some(0) && stdout.contains("Configured: cluster demo-"),
+        code == Some(0) && stdout.contains("is valid: cluster demo-"),
         "{stdout}"
     );
     let (code, stdout, stderr) = run(&["kubeconfig", "--config", &config]);
@@ -142,10 +142,7 @@ fn check_names_the_algorithm_that_init_chose() {
 
         let (code, stdout, _) = run(&["check", "--config", &format!("{dir}/issuer.yaml")]);
         let keys = "client CA, serving CA, webhook CA, webhook certificate, serving certificate";
-        assert!(
-            code == Some(0) && stdout.contains(" is valid\n"),
-            "{stdout}"
-        );
+        assert!(code == Some(0) && stdout.contains("is valid: "), "{stdout}");
         assert!(stdout.contains(&format!("{curve}: {keys}\n")), "{stdout}");
         assert_eq!(stdout.contains("#change-the-algorithm"), curve == "P-256");
     }
@@ -161,12 +158,13 @@ fn check_prints_the_verdict_first_and_the_setup_command_last() {
     let (_, stdout, _) = run(&["check", "--config", &config]);
 
     let lines: Vec<_> = stdout.lines().collect();
-    let [verdict, result, "", summary, .., "", heading, command] = lines[..] else {
+    let [verdict, result, "", .., "", heading, command] = lines[..] else {
         panic!("{stdout}");
     };
-    assert_eq!(verdict, format!("{config} loads, but has problems"));
+    let start = format!("{config} loads, but has problems: cluster demo-");
+    assert!(verdict.starts_with(&start), "{stdout}");
+    assert!(verdict.ends_with(", 0 identity providers"), "{stdout}");
     assert!(result.starts_with("FAILED   keyRotation"), "{stdout}");
-    assert!(summary.ends_with(", 0 identity providers"), "{stdout}");
     assert_eq!(heading, "Each user runs this once:");
     assert!(command.starts_with("  kubectl gatepass setup "), "{stdout}");
 }

@@ -24,7 +24,7 @@ use gatepass_client::keys::{CredentialKey, sha256_base64url};
 use gatepass_client::os::clock::sleep;
 use gatepass_client::os::platform::Signals;
 use gatepass_client::text::escape::{Escaped, argument};
-use gatepass_terminal::{Screen, wait};
+use gatepass_terminal::wait;
 pub use list::list;
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -192,19 +192,16 @@ fn announce_request(gateway: &Gateway<'_>, request: &SudoRequest) {
         count => format!("{count} approvals"),
     };
 
-    // A script reads the ID from the end of the command. In a pipe, the flag has its own line.
-    let flag = format!("--issuer {}", argument(issuer.as_str(), "URL"));
-    let arguments = match Screen::stderr() {
-        Some(_) => format!("{flag} {id}"),
-        None => {
-            format!("{id}\nwith this flag, unless their current context is this cluster:\n  {flag}")
-        }
-    };
+    // The flag has its own line, because scripts read the ID from the end of the command, and some
+    // 0.1.0 plugins reject the flag.
     gateway.context.prompt(&format!(
         "waiting for {approval_count} from the group {} (up to an hour; Ctrl-C cancels). Send the \
          approvers this command:\
-         \n  kubectl gatepass approve {arguments}{}",
+         \n  kubectl gatepass approve {id}\n\
+         with this flag, unless their current context is this cluster:\
+         \n  --issuer {}{}",
         Escaped(request.approvers.join(" or ")),
+        argument(issuer.as_str(), "URL"),
         if request.has_page { &link } else { "" },
     ));
 }

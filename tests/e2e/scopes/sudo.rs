@@ -258,6 +258,18 @@ fn approval_command_is_visible_while_stderr_is_captured() {
 }
 
 #[test]
+fn script_at_a_terminal_can_read_the_id_from_the_approval_command() {
+    let world = World::with_setup(&DIRS, "terminal", with_role(json!({})));
+    let (alice, _) = alice_and_bob(&world);
+
+    let mut requester = start_gatepass(&alice, "sudo --reason first -- true");
+
+    requester.wait_for("kubectl gatepass approve ");
+    let id = requester.wait_for("\n");
+    assert_eq!(id.split_whitespace().count(), 1, "{id}");
+}
+
+#[test]
 fn request_stays_pending_until_denial_or_ctrl_c() {
     let mut world = World::with_setup(&DIRS, "cancel", with_role(json!({})));
     let (alice, bob) = alice_and_bob(&world);
