@@ -75,9 +75,17 @@ pub(crate) fn start_approval(approver: &Machine, requester: &mut Terminal) -> Te
     requester.wait_for("Send the approvers this command:");
     requester.wait_for("kubectl gatepass ");
     let command = requester.wait_for("\n");
-    let last_word = command.split_whitespace().last().unwrap_or_default();
-    assert_eq!(last_word.len(), 8, "the ID must come last: {command}");
-    let mut approval = start_gatepass(approver, command.trim());
+    assert_eq!(
+        command.split_whitespace().count(),
+        2,
+        "the line ends with the ID"
+    );
+    requester.wait_for("--issuer ");
+    let issuer = requester.wait_for("\n");
+    let mut approval = start_gatepass(
+        approver,
+        &format!("{} --issuer {}", command.trim(), issuer.trim()),
+    );
     approval.wait_for("Approve? [yes/no]");
     approval
 }
@@ -244,29 +252,10 @@ fn approval_command_is_visible_while_stderr_is_captured() {
     let script = "kubectl gatepass sudo --reason first -- true 2>/dev/null";
 
     let mut requester = Terminal::start(alice.command("sh").args(["-c", script]));
-    // A script reads the ID from the end of the command.
-    requester.wait_for("kubectl gatepass approve ");
-    let id = requester.wait_for("\n");
-    assert_eq!(id.split_whitespace().count(), 1, "{id}");
-    requester.wait_for(&format!("  --issuer {}", world.issuer.url));
-    let mut approval = start_gatepass(&bob, &format!("approve {}", id.trim()));
-    approval.wait_for("Approve? [yes/no]");
-    answer_prompt(approval, "no");
+    answer_prompt(start_approval(&bob, &mut requester), "no");
 
     let screen = requester.finish().output;
     assert!(!screen.contains("denied"), "{screen}");
-}
-
-#[test]
-fn script_at_a_terminal_can_read_the_id_from_the_approval_command() {
-    let world = World::with_setup(&DIRS, "terminal", with_role(json!({})));
-    let (alice, _) = alice_and_bob(&world);
-
-    let mut requester = start_gatepass(&alice, "sudo --reason first -- true");
-
-    requester.wait_for("kubectl gatepass approve ");
-    let id = requester.wait_for("\n");
-    assert_eq!(id.split_whitespace().count(), 1, "{id}");
 }
 
 #[test]
