@@ -175,3 +175,73 @@ fn no_command_of_the_plugin_imports_from_another() {
         "move what these commands share out of plugin/src/commands: {imports:#?}"
     );
 }
+
+/// The issuer's modules that move bytes. They may import only each other, and not `gatepass_core`.
+const TRANSPORT: &[&str] = &[
+    "https",
+    "kubernetes::api_server",
+    "memory",
+    "server",
+    "sync",
+    "workers",
+];
+/// The modules that apply the core's decisions. They may import only each other and the transport.
+const ENFORCEMENT: &[&str] = &[
+    "clock",
+    "commands::impersonation_probe",
+    "gateway",
+    "telemetry::activity",
+    "telemetry::audit",
+    "telemetry::metrics",
+];
+/// The forbidden imports that remain, each as its module and the first segment of its path.
+const EXCEPTIONS: &[&str] = &[
+    "gateway uses app",
+    "gateway::break_glass uses app",
+    "gateway::limits uses app",
+    "gateway::open_request uses app",
+    "gateway::recording uses config",
+    "gateway::recording::recorder uses config",
+    "gateway::recording::report uses app",
+    "gateway::refusals uses app",
+    "kubernetes::api_server::transport uses gatepass_core",
+    "server::connection uses gatepass_core",
+    "server::handler uses clock",
+    "server::handler uses gatepass_core",
+    "server::tls uses gatepass_core",
+];
+
+fn is_in(layer: &[&str], path: &ModulePath) -> bool {
+    let path = path.join("::") + "::";
+    layer
+        .iter()
+        .any(|module| path.starts_with(&format!("{module}::")))
+}
+
+#[test]
+fn transport_and_enforcement_import_nothing_above_them() {
+    let mut modules = BTreeMap::new();
+    read_modules(&repo_path("issuer/src"), &ModulePath::new(), &mut modules);
+
+    let mut forbidden = BTreeSet::new();
+    for (importer, code) in &modules {
+        let name = importer.join("::");
+        let allowed = if is_in(TRANSPORT, importer) {
+            if code.contains("gatepass_core::") {
+                forbidden.insert(format!("{name} uses gatepass_core"));
+            }
+            TRANSPORT.to_vec()
+        } else if is_in(ENFORCEMENT, importer) {
+            [TRANSPORT, ENFORCEMENT].concat()
+        } else {
+            continue;
+        };
+
+        for imported in referenced_paths(importer, code) {
+            if !is_in(&allowed, &imported) {
+                forbidden.insert(format!("{name} uses {}", imported[0]));
+            }
+        }
+    }
+    assert_eq!(Vec::from_iter(forbidden), EXCEPTIONS);
+}
