@@ -280,6 +280,7 @@ fn spawn_server(router: Router, webhooks: &Webhooks) -> std::net::SocketAddr {
         shutdown_timeout: Duration::from_secs(1),
         memory_use: || None,
         socket_memory: || None,
+        clock: gatepass_issuer::clock::system_time,
     };
     std::thread::spawn(move || {
         let _runtime_guard = runtime.enter();

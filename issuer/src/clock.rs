@@ -20,3 +20,8 @@ pub fn now() -> Timestamp {
             .duration_since(UNIX_EPOCH)
             .unwrap_or_default()
 }
+
+/// Returns [`now`] in the standard library's type.
+pub fn system_time() -> SystemTime {
+    UNIX_EPOCH + now().since(Timestamp::from_unix(0))
+}

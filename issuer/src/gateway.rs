@@ -7,7 +7,7 @@
 //!
 //! | module | contents |
 //! |---|---|
-//! | `credential_source`, `cookie` | reads the credential from a request |
+//! | `credential_source`, `cookie` | reads the credential from a request, and verifies it |
 //! | `pipeline` | the steps from an authenticated request to its response |
 //! | `delegation`, `impersonation` | enforces the limits of `lend`; handles `kubectl --as` |
 //! | `access_review` | asks the API server about permissions |
@@ -235,7 +235,7 @@ impl Gateway {
         if headers::has_impersonation(&head.headers) {
             credential = credential.for_impersonation();
         }
-        if connection.take_credential_change() {
+        if credential_source::take_credential_change(&connection) {
             self.app.store.record_credential(&credential, &cluster);
         }
 

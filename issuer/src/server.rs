@@ -17,7 +17,7 @@ use std::future::Future;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use arc_swap::ArcSwap;
 use axum::Router;
@@ -81,6 +81,8 @@ pub struct Limits {
     pub memory_use: MemoryUse,
     /// Decides when the unsent data of each connection is limited.
     pub socket_memory: SocketSampler,
+    /// The time for the `Date` header. It must not be before 1970.
+    pub clock: fn() -> SystemTime,
 }
 
 /// The client's address, stored in each request's extensions. Behind a trusted proxy, it is the

@@ -25,7 +25,7 @@ use crate::app::App;
 use crate::ca::keys::secret::{self, KeySecret};
 use crate::ca::pods::PodSigner;
 use crate::ca::publish::CaPublisher;
-use crate::clock::Clock;
+use crate::clock::{self, Clock};
 use crate::config::authenticators::email_scope_warnings;
 use crate::config::key_loader::ConfiguredLoader;
 use crate::config::reload::{ReloadTargets, Reloader};
@@ -217,6 +217,7 @@ impl Replica {
             shutdown_timeout: targets.startup.limits.shutdown_timeout.0,
             memory_use: memory::used_share,
             socket_memory: memory::socket_memory,
+            clock: clock::system_time,
         };
         let readiness = Readiness::default();
         let health = routes::health_router(Health {

@@ -27,7 +27,7 @@ use super::{
     CredentialSource, Gateway, REVIEW_TIMEOUT, Rejection, cookie, delegation, headers, recording,
     shell_closer, stall, stream_response, upstream_failure, watch_closer, with_review_timeout,
 };
-use crate::kubernetes::api_server::{AllowMultiplexing, batched};
+use crate::kubernetes::api_server::{AllowMultiplexing, NoDeadline, batched};
 use crate::server::Connection;
 
 pub(super) struct Pipeline<'a> {
@@ -230,6 +230,9 @@ impl Pipeline<'_> {
         let api_server = &self.gateway.api_server;
         let is_safe = request.method().is_safe();
         *request.version_mut() = Version::HTTP_11;
+        if self.info.has_no_deadline() {
+            request.extensions_mut().insert(NoDeadline);
+        }
 
         let result = api_server.send(request).await;
         let response = result.map_err(|error| upstream_failure(&*error, is_safe))?;

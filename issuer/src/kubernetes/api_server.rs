@@ -51,6 +51,7 @@ use tcp::HANDSHAKE_TIMEOUT;
 use token::TokenFile;
 use tower::util::{BoxCloneSyncService, option_layer};
 use tower::{BoxError, Layer as _, ServiceExt as _, service_fn};
+pub(crate) use transport::NoDeadline;
 use transport::Transport;
 use url::Url;
 

@@ -1,13 +1,10 @@
 //! The per-connection state that request handlers use.
 
+use std::any::Any;
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::sync::{Arc, Mutex, MutexGuard};
 
-use aws_lc_rs::constant_time::verify_slices_are_equal;
 use futures_util::future::BoxFuture;
-use gatepass_core::cluster::Cluster;
-use gatepass_core::flows::credential::{CredentialError, GatewayCredential};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::handle::ConnectionHandle;
@@ -40,16 +37,10 @@ pub enum BodyPermit<'a> {
     },
 }
 
-/// The configuration that a credential was verified with, its token (`None` for a client
-/// certificate alone), and the verified credential.
-type CachedCredential = (Weak<Cluster>, Option<String>, Arc<GatewayCredential>);
-
 struct ConnectionState {
     certificate: Option<ClientCertificate>,
-    /// See [`Connection::credential`].
-    credential: Mutex<Option<CachedCredential>>,
-    /// See [`Connection::take_credential_change`].
-    is_credential_changed: AtomicBool,
+    /// See [`Connection::cache`].
+    cache: Mutex<Option<Box<dyn Any + Send>>>,
     /// The connection's slot in the listener's or the gateway's connection limit.
     slot: Mutex<Option<OwnedSemaphorePermit>>,
     /// See [`Connection::hold_window_slot`].
@@ -83,8 +74,7 @@ impl Connection {
     ) -> Self {
         let state = Arc::new(ConnectionState {
             certificate,
-            credential: Mutex::default(),
-            is_credential_changed: AtomicBool::new(false),
+            cache: Mutex::default(),
             slot: Mutex::new(slot),
             window_slot: Mutex::default(),
             user_slot: Mutex::new(Some(UserSlot::default())),
@@ -125,50 +115,21 @@ impl Connection {
         self.proxied.is_some()
     }
 
-    /// Returns the ID (`gatepass_core::token::ids::key_id`) of the key that the client proved
+    /// Returns the [ID](gatepass_algorithm::key_id) of the key that the client proved
     /// possession of in the handshake.
     pub fn key_id(&self) -> Option<&str> {
         Some(&self.state.certificate.as_ref()?.key_id)
     }
 
-    /// Verifies a token, or the client certificate if there is no token. The last result is cached
-    /// until the configuration in `cluster` is replaced, so consecutive requests with the same
-    /// credential share one verification and one copy.
-    pub fn credential(
-        &self,
-        cluster: &Arc<Cluster>,
-        token: Option<&str>,
-    ) -> Result<Arc<GatewayCredential>, CredentialError> {
-        let mut cache = lock(&self.state.credential);
-        if let Some((cached_cluster, cached_token, credential)) = &*cache
-            && cached_cluster.as_ptr() == Arc::as_ptr(cluster)
-            && is_same_token(cached_token.as_deref(), token)
-        {
-            return Ok(Arc::clone(credential));
-        }
-
-        let credential = Arc::new(match (token, &self.state.certificate) {
-            (Some(token), _) => cluster.authenticate_token(token)?,
-            (None, Some(certificate)) => cluster.authenticate_certificate(&certificate.der)?,
-            (None, None) => return Err(CredentialError::Missing),
-        });
-
-        *cache = Some((
-            Arc::downgrade(cluster),
-            token.map(str::to_owned),
-            Arc::clone(&credential),
-        ));
-        self.state
-            .is_credential_changed
-            .store(true, Ordering::Relaxed);
-        Ok(credential)
+    /// The client certificate in DER. The handshake proved possession of its key, and nothing else.
+    pub fn certificate(&self) -> Option<&[u8]> {
+        Some(&self.state.certificate.as_ref()?.der)
     }
 
-    /// Whether [`Self::credential`] has verified a credential since the last call.
-    pub(crate) fn take_credential_change(&self) -> bool {
-        self.state
-            .is_credential_changed
-            .swap(false, Ordering::Relaxed)
+    /// A place for one value that the requests of this connection share. The listener never reads
+    /// it.
+    pub fn cache(&self) -> MutexGuard<'_, Option<Box<dyn Any + Send>>> {
+        lock(&self.state.cache)
     }
 
     pub fn handle(&self) -> &ConnectionHandle {
@@ -231,15 +192,5 @@ impl Connection {
 
     pub(super) fn tunnel(&self) -> MutexGuard<'_, Option<BoxFuture<'static, ()>>> {
         lock(&self.state.tunnel)
-    }
-}
-
-/// Compares in constant time, because behind a proxy the cached token may be another user's.
-fn is_same_token(cached_token: Option<&str>, token: Option<&str>) -> bool {
-    match (cached_token, token) {
-        (Some(cached_token), Some(token)) => {
-            verify_slices_are_equal(cached_token.as_bytes(), token.as_bytes()).is_ok()
-        }
-        (cached_token, token) => cached_token.is_none() && token.is_none(),
     }
 }

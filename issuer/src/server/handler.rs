@@ -8,7 +8,7 @@ use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::UNIX_EPOCH;
+use std::time::SystemTime;
 
 use axum::Router;
 use axum::body::Body;
@@ -18,7 +18,6 @@ use axum::response::{IntoResponse as _, Response};
 pub use closing::WEBHOOK_SHUTDOWN_TIME;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use gatepass_core::timestamp::Timestamp;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
@@ -43,7 +42,6 @@ use super::{
     ClientName, Limits, ListenerConfig, ListenerRole, RemoteAddr, SharedListenerConfig,
     proxy_protocol,
 };
-use crate::clock;
 use crate::memory::SocketRoom;
 
 /// State shared by all connections of a listener.
@@ -193,12 +191,11 @@ async fn handshake(
 }
 
 /// Adds the headers that every response needs, whichever route it comes from.
-fn finish(mut response: Response) -> Response {
+fn finish(mut response: Response, clock: fn() -> SystemTime) -> Response {
     // Break-glass reads this clock. hyper would repeat its last `Date` until a clock that was set
     // back has caught up.
     response.headers_mut().entry(DATE).or_insert_with(|| {
-        let date =
-            httpdate::fmt_http_date(UNIX_EPOCH + clock::now().since(Timestamp::from_unix(0)));
+        let date = httpdate::fmt_http_date(clock());
         date.try_into().expect("a date is ASCII")
     });
     // kubectl stores any response to a discovery request, and replays it while its own clock is
@@ -269,9 +266,11 @@ impl ActiveConnection {
     }
 
     async fn respond(self: Arc<Self>, request: Request<Incoming>) -> Result<Response, Infallible> {
+        let clock = self.handler.limits.clock;
         if request.version() >= Version::HTTP_2 {
             self.has_served_http2.store(true, Ordering::Relaxed);
-            return self.route(request.map(Body::new)).await.map(finish);
+            let response = self.route(request.map(Body::new)).await?;
+            return Ok(finish(response, clock));
         }
 
         let (request, unread_body) = UnreadBody::track(request);
@@ -284,7 +283,7 @@ impl ActiveConnection {
                 .headers_mut()
                 .insert(CONNECTION, HeaderValue::from_static("close"));
         }
-        Ok(finish(response))
+        Ok(finish(response, clock))
     }
 
     async fn route(&self, mut request: Request<Body>) -> Result<Response, Infallible> {

@@ -14,7 +14,7 @@ use axum::Extension;
 use axum::body::Body;
 use axum::http::{Request, StatusCode};
 use axum::routing::{get, post};
-use gatepass_core::token::ids::key_id;
+use gatepass_algorithm::key_id;
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
 use rustls::pki_types::PrivatePkcs8KeyDer;
@@ -43,6 +43,7 @@ fn limits() -> Limits {
         shutdown_timeout: Duration::from_secs(5),
         memory_use: || None,
         socket_memory: || None,
+        clock: || std::time::UNIX_EPOCH,
     }
 }
 

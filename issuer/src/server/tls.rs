@@ -1,6 +1,6 @@
 use std::sync::Arc;
 
-use gatepass_core::token::ids::key_id;
+use gatepass_algorithm::key_id;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, SubjectPublicKeyInfoDer, UnixTime};
 use serde::Deserialize;

@@ -204,11 +204,6 @@ const EXCEPTIONS: &[&str] = &[
     "gateway::recording::recorder uses config",
     "gateway::recording::report uses app",
     "gateway::refusals uses app",
-    "kubernetes::api_server::transport uses gatepass_core",
-    "server::connection uses gatepass_core",
-    "server::handler uses clock",
-    "server::handler uses gatepass_core",
-    "server::tls uses gatepass_core",
 ];
 
 fn is_in(layer: &[&str], path: &ModulePath) -> bool {

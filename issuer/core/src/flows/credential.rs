@@ -46,7 +46,7 @@ pub struct GatewayCredential {
     pub credential_id: String,
     /// See [`CredentialIds`]. For break-glass, it is the hash of the certificate's bytes.
     alternate_id: Option<String>,
-    /// The [`key_id`](crate::token::ids::key_id) of the certificate's key.
+    /// The [`key_id`](gatepass_algorithm::key_id) of the certificate's key.
     key: String,
 }
 
@@ -278,7 +278,7 @@ impl GatewayClaims {
 
 impl GatewayCredential {
     /// Checks that the credential is valid now, for a client that has proven possession of the key
-    /// with this [`key_id`](crate::token::ids::key_id). The expiry has no leeway for clock skew:
+    /// with this [`key_id`](gatepass_algorithm::key_id). The expiry has no leeway for clock skew:
     /// the issuer's replicas both set and check it, so the client's clock does not matter.
     pub fn check(&self, key: Option<&str>, now: Timestamp) -> Result<(), CredentialError> {
         let is_proven = match self.proof {

@@ -492,4 +492,21 @@ mod tests {
             assert_eq!(kind, expected, "{request}");
         }
     }
+
+    #[test]
+    fn only_long_running_requests_have_no_deadline() {
+        let has_no_deadline = |path: &str, query: &str| {
+            RequestInfo::parse("GET", &DecodedPath::new(path), query).has_no_deadline()
+        };
+        let pod = "/api/v1/namespaces/a/pods/b";
+
+        assert!(!has_no_deadline(pod, ""));
+        assert!(!has_no_deadline("/api/v1/pods", ""));
+        assert!(has_no_deadline("/api/v1/pods", "watch=1"));
+        assert!(has_no_deadline("/debug/pprof/profile", ""));
+        assert!(has_no_deadline("/api/v1/proxy/nodes/a", ""));
+        for subresource in ["attach", "exec", "log", "portforward", "%70roxy/page"] {
+            assert!(has_no_deadline(&format!("{pod}/{subresource}"), ""));
+        }
+    }
 }

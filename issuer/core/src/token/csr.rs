@@ -10,8 +10,6 @@ use x509_cert::spki::SubjectPublicKeyInfoOwned;
 use x509_parser::certification_request::X509CertificationRequest;
 use x509_parser::prelude::FromDer;
 
-use crate::token::ids;
-
 const EC: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.10045.2.1");
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -73,7 +71,7 @@ impl VerifiedCsr {
     }
 
     pub(crate) fn key_id(&self) -> String {
-        ids::key_id(self.key.subject_public_key.raw_bytes())
+        gatepass_algorithm::key_id(self.key.subject_public_key.raw_bytes())
     }
 
     /// The whole request in DER. Names and extensions in it were not checked: do not use them.

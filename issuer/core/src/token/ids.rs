@@ -1,7 +1,7 @@
 //! Subject IDs and session IDs. They are hashes, so every replica derives the same values.
 
-use aws_lc_rs::digest::{Context, SHA256, digest};
-use data_encoding::{BASE64URL_NOPAD, Encoding, Specification};
+use aws_lc_rs::digest::{Context, SHA256};
+use data_encoding::{Encoding, Specification};
 
 /// RFC 4648 base32, lower case, unpadded.
 pub fn base32(bytes: &[u8]) -> String {
@@ -36,11 +36,6 @@ pub(crate) fn hash(fields: &[&str]) -> String {
     let mut context = Context::new(&SHA256);
     length_prefixed(fields.iter().copied(), |bytes| context.update(bytes));
     base32(&context.finish().as_ref()[..16])
-}
-
-/// The ID of a public key, given a certificate's `subjectPublicKey` bits.
-pub fn key_id(public_key: &[u8]) -> String {
-    BASE64URL_NOPAD.encode(digest(&SHA256, public_key).as_ref())
 }
 
 /// Identifies one user at one identity provider. It does not change when the user is renamed.

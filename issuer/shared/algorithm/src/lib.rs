@@ -10,6 +10,7 @@ use aws_lc_rs::digest;
 use aws_lc_rs::signature::{
     self, EcdsaSigningAlgorithm, EcdsaVerificationAlgorithm, ParsedPublicKey,
 };
+use data_encoding::BASE64URL_NOPAD;
 use der::oid::ObjectIdentifier;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -140,6 +141,11 @@ pub fn is_signed_by(key: &[u8], message: &[u8], signature: &[u8]) -> bool {
         .is_some_and(|key| key.verify_sig(message, signature).is_ok())
 }
 
+/// The ID of a public key, given a certificate's `subjectPublicKey` bits.
+pub fn key_id(public_key: &[u8]) -> String {
+    BASE64URL_NOPAD.encode(digest::digest(&digest::SHA256, public_key).as_ref())
+}
+
 #[cfg(test)]
 mod tests {
     use aws_lc_rs::encoding::AsDer as _;
@@ -177,5 +183,13 @@ mod tests {
                 assert_eq!(KeyAlgorithm::of_public_key(&key), None);
             }
         }
+    }
+
+    #[test]
+    fn key_id_is_sha256_digest() {
+        assert_eq!(
+            key_id(b"abc"),
+            "ungWv48Bz-pBQUDeXa4iI7ADYaOWF3qctBD_YfIAFa0"
+        );
     }
 }

@@ -19,7 +19,6 @@ use axum::body::{Body, HttpBody as _};
 use axum::http::header::UPGRADE;
 use axum::http::{Method, Request, Response};
 use futures_util::future::{Either, select_ok};
-use gatepass_core::policy::request_info::{DecodedPath, RequestInfo};
 use hyper_util::client::legacy::ResponseFuture;
 use kube::Config;
 use rustls::ClientConfig;
@@ -38,11 +37,13 @@ const REPEAT_DELAY: Duration = Duration::from_secs(75);
 
 type Outcome = Result<Response<Body>, BoxError>;
 
+/// Marks a request that the API server never times out, such as a watch or a shell.
+#[derive(Clone, Copy)]
+pub(crate) struct NoDeadline;
+
 pub(super) struct Transport {
     pub(super) http1: Http1Pool,
     http2: Http2Pool,
-    /// The path of the API server's URL, which precedes that of every request.
-    base_path: String,
 }
 
 impl Transport {
@@ -50,12 +51,11 @@ impl Transport {
         Self {
             http1: Http1Pool::new(config, tls, name, USER_TIMEOUT),
             http2: Http2Pool::new(config, tls.clone(), name.clone()),
-            base_path: config.cluster_url.path().trim_end_matches('/').to_owned(),
         }
     }
 
     pub(super) async fn send(&self, request: Request<Body>) -> Outcome {
-        if self.pod_may_stop_reading(&request) {
+        if pod_may_stop_reading(&request) {
             return receive(self.http1.send_on_new_connection(request)).await;
         }
 
@@ -65,6 +65,7 @@ impl Transport {
         }
 
         let head = copy_head(&request);
+        let may_repeat = !has_no_deadline(&request);
         let mut first = pin!(if multiplex::may_share(&request) {
             // Box the future, or that of every request would include kilobytes of handshake state.
             Either::Left(Box::pin(self.send_shared(request)))
@@ -74,7 +75,7 @@ impl Transport {
         if let Ok(outcome) = timeout(REPEAT_DELAY, &mut first).await {
             return outcome;
         }
-        if self.has_no_deadline(&head) {
+        if !may_repeat {
             return first.await;
         }
 
@@ -96,29 +97,25 @@ impl Transport {
 
         // A pooled connection may lead to the server that has just failed, and nothing would end a
         // watch there.
-        if self.has_no_deadline(&request) {
+        if has_no_deadline(&request) {
             return receive(self.http1.send_on_new_connection(request)).await;
         }
         receive(self.http1.send(request)).await
     }
+}
 
-    /// Whether this is a shell or an upload, which the `TCP_USER_TIMEOUT` of a pooled connection
-    /// would close while its pod is busy.
-    fn pod_may_stop_reading(&self, request: &Request<Body>) -> bool {
-        if request.headers().contains_key(UPGRADE) {
-            return true;
-        }
-
-        !input::is_small(request.body()) && self.has_no_deadline(request)
+/// Whether this is a shell or an upload, which the `TCP_USER_TIMEOUT` of a pooled connection
+/// would close while its pod is busy.
+fn pod_may_stop_reading(request: &Request<Body>) -> bool {
+    if request.headers().contains_key(UPGRADE) {
+        return true;
     }
 
-    fn has_no_deadline<B>(&self, request: &Request<B>) -> bool {
-        let url = request.uri();
-        let path = url.path().strip_prefix(&self.base_path);
-        let path = DecodedPath::new(path.unwrap_or(url.path()));
-        let query = url.query().unwrap_or_default();
-        RequestInfo::parse(request.method().as_str(), &path, query).has_no_deadline()
-    }
+    !input::is_small(request.body()) && has_no_deadline(request)
+}
+
+fn has_no_deadline(request: &Request<Body>) -> bool {
+    request.extensions().get::<NoDeadline>().is_some()
 }
 
 async fn receive(response: ResponseFuture) -> Outcome {

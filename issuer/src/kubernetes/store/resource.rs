@@ -11,6 +11,7 @@ use serde::de::DeserializeOwned;
 
 use super::object::Object;
 use super::revocation_object::parse_version;
+use crate::kubernetes::api_server::NoDeadline;
 
 /// The default number of objects in a list response. It is small, because the allocator keeps as
 /// much memory for each thread as the largest response needed.
@@ -100,9 +101,10 @@ impl ResourceClient {
     ) -> Result<impl Stream<Item = Result<WatchChange, kube::Error>> + Unpin + use<>, kube::Error>
     {
         let request = Request::new(self.api.resource_url()).watch(parameters, version);
-        let body = self
-            .client
-            .request_stream(request.map_err(kube::Error::BuildRequest)?);
+        let mut request = request.map_err(kube::Error::BuildRequest)?;
+        request.extensions_mut().insert(NoDeadline);
+
+        let body = self.client.request_stream(request);
         Ok(Box::pin(body.await?).lines().map(|line| {
             let line = line.map_err(kube::Error::ReadEvents)?;
             let event: WatchEvent = serde_json::from_str(&line).map_err(kube::Error::SerdeError)?;

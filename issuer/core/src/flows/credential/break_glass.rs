@@ -5,6 +5,7 @@
 //! validity of at most an hour. Verification does not depend on an identity provider or on the
 //! issuer's own keys.
 
+use gatepass_algorithm::key_id;
 use gatepass_break_glass::certificate::{GROUP, Leaf, LeafError, USER_PREFIX};
 use gatepass_break_glass::credential::{credential_id, id_of_bytes, verify_leaf};
 use gatepass_break_glass::event::Event;
@@ -15,7 +16,6 @@ use gatepass_break_glass::request::RequestKind;
 use super::{GatewayCredential, Identity, Origin, ProofKind};
 use crate::cluster::Cluster;
 use crate::timestamp::Timestamp;
-use crate::token::ids::key_id;
 
 /// The kit and validity period of a break-glass certificate. It takes the place of a login session.
 #[derive(Clone, Debug, PartialEq, Eq)]

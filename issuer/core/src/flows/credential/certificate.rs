@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use gatepass_algorithm::KeyAlgorithm;
+use gatepass_algorithm::{KeyAlgorithm, key_id};
 use gatepass_api::{GROUP_PREFIX, Marker};
 use gatepass_break_glass::certificate::USER_PREFIX;
 use gatepass_break_glass::credential::id_of_bytes;
@@ -22,7 +22,6 @@ use crate::cluster::Cluster;
 use crate::flows::exchange::ApprovedCertificate;
 use crate::policy::scope::Scope;
 use crate::timestamp::Timestamp;
-use crate::token::ids::key_id;
 
 /// The extension that holds an `IssuanceContext`, as JSON in a UTF8String. The OID uses the private
 /// enterprise number 32473, which RFC 5612 reserves for examples, because Gatepass has not

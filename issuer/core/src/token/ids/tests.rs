@@ -27,11 +27,3 @@ fn session_id_matches_test_vector() {
         "wgpt3ylysjjcwdof44ls52t7nq-nhrfgzxfee7glty55p4hlz7qhi"
     );
 }
-
-#[test]
-fn key_id_is_sha256_digest() {
-    assert_eq!(
-        key_id(b"abc"),
-        "ungWv48Bz-pBQUDeXa4iI7ADYaOWF3qctBD_YfIAFa0"
-    );
-}

@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::super::test_support::{acceptor_and_ca, read_head};
-use super::super::{ApiServer, anonymous_config};
+use super::super::{ApiServer, NoDeadline, anonymous_config};
 use super::*;
 
 const POD: &str = "/api/v1/namespaces/a/pods/b/proxy";
@@ -23,6 +23,10 @@ fn stalled_body() -> (Body, oneshot::Sender<&'static str>) {
 
 fn upload(path: &str, body: Body) -> (Request<Body>, Input) {
     let mut request = Request::post(path).body(body).unwrap();
+    if path == POD {
+        request.extensions_mut().insert(NoDeadline);
+    }
+
     let input = Input::track(&mut request).unwrap();
     (request, input)
 }
