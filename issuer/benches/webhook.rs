@@ -19,7 +19,7 @@ use gatepass_issuer::app::App;
 use gatepass_issuer::cli::{Cli, Command};
 use gatepass_issuer::config::active::ActiveConfig;
 use gatepass_issuer::config::{RuntimeConfig, Webhooks};
-use gatepass_issuer::kubernetes::store::{self, Store};
+use gatepass_issuer::kubernetes::store::{self, Clients};
 use gatepass_issuer::oidc::jwks::JwksSources;
 use gatepass_issuer::routes::webhooks_router;
 use gatepass_issuer::server::{self, Limits, ListenerRole};
@@ -190,10 +190,15 @@ async fn build_issuer(dir: &std::path::Path) -> (App, Webhooks, Arc<Client>) {
     let client_config = store::client_config(Some(&kubeconfig))
         .await
         .expect("a kubeconfig");
-    let store = Store::new(client_config, Arc::clone(&revocations), Arc::new(|| NOW));
-    let store = Arc::new(store.expect("a kubeconfig"));
+    let clients = Clients::new(client_config).expect("a kubeconfig");
     let audit = AuditLog::start(audit_file).expect("a thread").0;
-    let (app, _) = App::new(active_config, revocations, store, audit, Arc::new(|| NOW));
+    let (app, _) = App::new(
+        active_config,
+        revocations,
+        &clients,
+        audit,
+        Arc::new(|| NOW),
+    );
     (app, webhooks, Arc::new(client))
 }
 

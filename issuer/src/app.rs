@@ -10,7 +10,7 @@ use gatepass_core::timestamp::Timestamp;
 use crate::clock::Clock;
 use crate::config::active::SharedConfig;
 use crate::detached::DetachedTasks;
-use crate::kubernetes::store::{RevocationRecorder, Store};
+use crate::kubernetes::store::{Claims, Clients, RevocationRecorder, Store, SudoRequests};
 use crate::notifications::{Notifier, Outbox};
 use crate::telemetry::activity::ActivityTracker;
 use crate::telemetry::audit::AuditLog;
@@ -22,8 +22,9 @@ use crate::telemetry::metrics::Metrics;
 pub struct App {
     pub config: SharedConfig,
     pub revocations: Arc<RevocationCache>,
-    /// Stores revocations and sudo requests in the cluster.
     pub store: Arc<Store>,
+    pub(crate) sudo_requests: Arc<SudoRequests>,
+    pub(crate) claims: Claims,
     /// The logouts whose revocations are being written.
     pub(crate) logouts: DetachedTasks,
     pub audit: AuditLog,
@@ -43,7 +44,7 @@ impl App {
     pub fn new(
         config: SharedConfig,
         revocations: Arc<RevocationCache>,
-        store: Arc<Store>,
+        clients: &Clients,
         audit: AuditLog,
         clock: Clock,
     ) -> (Self, Outbox) {
@@ -52,13 +53,16 @@ impl App {
             audit.dropped_reads.clone(),
         ));
         let (notifier, outbox) = Notifier::new(Arc::clone(&config), Arc::clone(&metrics));
+        let store = Arc::new(Store::new(clients, &revocations, Arc::clone(&clock)));
         let recorder = store
-            .change_log()
-            .start(audit.clone(), config.load().cluster.id.clone());
+            .view
+            .record_changes(audit.clone(), config.load().cluster.id.clone());
         let app = Self {
             config,
             revocations,
             store,
+            sudo_requests: Arc::new(SudoRequests::new(clients)),
+            claims: Claims::new(clients),
             logouts: DetachedTasks::new(),
             audit,
             _revocation_recorder: recorder,

@@ -128,7 +128,7 @@ impl Gateway {
         max_connections: usize,
         max_stream_age: Option<Duration>,
     ) -> Self {
-        app.store.mark_enforced();
+        app.store.statuses.mark_enforced();
 
         Self {
             refusals: RefusalLog::new(app.clone()),
@@ -236,7 +236,10 @@ impl Gateway {
             credential = credential.for_impersonation();
         }
         if credential_source::take_credential_change(&connection) {
-            self.app.store.record_credential(&credential, &cluster);
+            self.app
+                .store
+                .statuses
+                .record_credential(&credential, &cluster);
         }
 
         match credential.origin {

@@ -38,7 +38,7 @@ use crate::config::sections::recording::Recording;
 use crate::config::{Configuration, RuntimeConfig};
 use crate::https::{self, root_cause};
 use crate::kubernetes::api_server::ApiServer;
-use crate::kubernetes::store::{self, ConnectError, Store};
+use crate::kubernetes::store::{self, Clients, ConnectError, SudoRequests, View};
 
 const LABEL_WIDTH: usize = 9;
 
@@ -262,27 +262,24 @@ async fn check_store(
     cluster: &Cluster,
     clock: Clock,
 ) -> Vec<CheckResult> {
-    let store = async {
+    let clients = async {
         let config = store::client_config(kubeconfig_path(configuration)).await?;
-        Store::new(
-            config,
-            Arc::new(RevocationCache::new(Mode::BestEffort)),
-            clock,
-        )
+        Clients::new(config).map_err(ConnectError::from)
     };
-    let store = match store.await {
-        Ok(store) => store,
+    let clients = match clients.await {
+        Ok(clients) => clients,
         Err(error) => return vec![Failed(format!("revocations: {error}"))],
     };
 
-    let outcome = store
+    let revocations = Arc::new(RevocationCache::new(Mode::BestEffort));
+    let outcome = View::new(&clients, revocations, clock)
         .check()
         .await
         .map(|()| "the issuer's service account can list Revocation objects");
     let mut results = vec![check_result("revocations", outcome.map_err(Into::into))];
 
     if !configuration.sudo.is_empty() {
-        let outcome = store.sudo_requests.list(None, cluster).await;
+        let outcome = SudoRequests::new(&clients).list(None, cluster).await;
         results.push(check_result(
             "sudo",
             outcome

@@ -33,7 +33,7 @@ use crate::config::{Configuration, RuntimeConfig};
 use crate::gateway::Gateway;
 use crate::key_rotation::Installation;
 use crate::kubernetes::api_server;
-use crate::kubernetes::store::{self, ConnectError, Store};
+use crate::kubernetes::store::{self, Clients, ConnectError};
 use crate::memory;
 use crate::oidc::jwks::JwksSources;
 use crate::routes::{self, Health};
@@ -136,12 +136,7 @@ impl Replica {
         let client_config =
             store::client_config(kubeconfig.map(|file| file.path.as_path())).await?;
         let revocations = Arc::new(RevocationCache::new(config.mode));
-        let store = Store::new(
-            client_config.clone(),
-            Arc::clone(&revocations),
-            Arc::clone(&clock),
-        )?;
-        let store = Arc::new(store);
+        let clients = Clients::new(client_config.clone()).map_err(ConnectError::from)?;
         if let Some(ca) = config.pod_ca.take() {
             let signer = PodSigner {
                 ca,
@@ -157,20 +152,21 @@ impl Replica {
         let (app, outbox) = App::new(
             Arc::clone(&targets.config),
             revocations,
-            store,
+            &clients,
             audit,
             clock,
         );
         if targets.startup.gateway.is_none() {
             let metrics = Arc::clone(&app.metrics);
             app.store
+                .statuses
                 .enable_probes(move |result| metrics.webhook_probed(result.label()));
         }
         tasks.spawn(Arc::clone(&app.store).watch_forever());
 
         let sinks = Sinks {
             audit_writer,
-            delivery: tokio::spawn(outbox.run(Arc::clone(&app.store), Arc::clone(&app.clock))),
+            delivery: tokio::spawn(outbox.run(app.claims.clone(), Arc::clone(&app.clock))),
         };
         let (gateway, workers) = match targets.startup.gateway {
             Some(settings) => {

@@ -17,7 +17,7 @@ use super::message::{Message, MessageKind};
 use super::webhook::{self, SendFailure};
 use crate::clock::Clock;
 use crate::config::active::SharedConfig;
-use crate::kubernetes::store::{Claim, Store};
+use crate::kubernetes::store::{Claim, Claims};
 use crate::telemetry::metrics::{Metrics, NotificationOutcome};
 
 /// The pause after each attempt. Slack allows one message a second. Teams allows four, but only 60
@@ -43,11 +43,11 @@ pub struct Outbox {
 
 impl Outbox {
     /// Delivers messages until every notifier has been dropped and the queues are empty.
-    pub async fn run(mut self, store: Arc<Store>, clock: Clock) {
+    pub async fn run(mut self, claims: Claims, clock: Clock) {
         let mut schedule = Schedule::new();
         while let Some((queued_at, message)) = self.next().await {
             if message.kind == MessageKind::BreakGlassUsed
-                && is_claimed_by_other_replica(&store, &message).await
+                && is_claimed_by_other_replica(&claims, &message).await
             {
                 continue;
             }
@@ -99,10 +99,10 @@ impl Outbox {
 
 /// Tries to claim a break-glass message, and returns `true` if another replica already has. Returns
 /// `false` on an error, because a duplicate notification is better than a missing one.
-async fn is_claimed_by_other_replica(store: &Store, message: &Message) -> bool {
+async fn is_claimed_by_other_replica(claims: &Claims, message: &Message) -> bool {
     let error = match timeout(
         CLAIM_TIMEOUT,
-        store.claim_break_glass_notification(&message.id),
+        claims.claim_break_glass_notification(&message.id),
     )
     .await
     {

@@ -149,6 +149,7 @@ pub(super) async fn record_issuance(
         claims_time: approved.claims_time(),
     };
     app.store
+        .statuses
         .record_issuance(&leaf.ids.id, &sighting, &context.config.cluster);
 
     Ok(audited)
@@ -197,7 +198,7 @@ async fn load_role_request(
         return Ok(None);
     };
 
-    let stored = app.store.sudo_requests.get(id, cluster);
+    let stored = app.sudo_requests.get(id, cluster);
     Ok(Some(Deadline::start().read(stored).await?.request))
 }
 

@@ -18,7 +18,7 @@ use tokio::time::sleep;
 use super::problem::Problem;
 use super::request_context::RequestContext;
 use crate::app::App;
-use crate::kubernetes::store::Store;
+use crate::kubernetes::store::Writer;
 use crate::telemetry::audit::{Event, Record, RefusalDetails};
 
 /// The timeout for writing a logout's revocation, including the wait for the user's other logouts.
@@ -142,7 +142,7 @@ async fn write_and_record(
             "the API server did not confirm the revocation within {} s, but may still store it",
             WRITE_TIMEOUT.as_secs()
         ))),
-        result = write(&app.store, &logout) => result,
+        result = write(&app.store.writer, &logout) => result,
         () = app.logouts.cancelled() => {
             // `refuse` would log an error, although it is normal for a replica to stop.
             app.audit.record_best_effort(&Record {
@@ -159,10 +159,10 @@ async fn write_and_record(
     Ok(())
 }
 
-async fn write(store: &Store, logout: &VerifiedLogout) -> Result<(), Refusal> {
+async fn write(writer: &Writer, logout: &VerifiedLogout) -> Result<(), Refusal> {
     match logout {
-        VerifiedLogout::Session(logout) => store.log_out(logout).await,
-        VerifiedLogout::Subject(new) => Ok(store.put(&new.name, &new.spec).await?),
+        VerifiedLogout::Session(logout) => writer.log_out(logout).await,
+        VerifiedLogout::Subject(new) => Ok(writer.put(&new.name, &new.spec).await?),
     }
 }
 

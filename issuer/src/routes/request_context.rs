@@ -195,7 +195,7 @@ impl RequestContext {
                 issued_at: (app.clock)(),
                 claims_time: token.claims_time,
             };
-            app.store.record_refused_user(&sighting, cluster);
+            app.store.statuses.record_refused_user(&sighting, cluster);
         }
 
         // `revoke` and `unrevoke` take the mapped username.

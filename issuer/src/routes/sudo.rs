@@ -98,7 +98,7 @@ pub(super) async fn wait(
     request: extract::Request,
 ) -> Result<Json<SudoRequest>, Problem> {
     let context = RequestContext::read(&app, request, "application/json").await?;
-    let requests = &app.store.sudo_requests;
+    let requests = &app.sudo_requests;
     let cluster = &context.config.cluster;
 
     let deadline = Deadline::start();
@@ -187,7 +187,7 @@ impl<'a> SudoHandler<'a> {
         parameters: &Wish,
         audit_context: &mut AuditContext,
     ) -> Result<SudoRequest, Refusal> {
-        let requests = &self.app.store.sudo_requests;
+        let requests = &self.app.sudo_requests;
         let cluster = &self.context.config.cluster;
         let now = (self.app.clock)();
         let step = self.participant.request_role(parameters, now)?;
@@ -254,7 +254,7 @@ impl<'a> SudoHandler<'a> {
         event: Event,
         audit_context: &mut AuditContext,
     ) -> Result<SudoRequest, Refusal> {
-        let requests = &self.app.store.sudo_requests;
+        let requests = &self.app.sudo_requests;
         let cluster = &self.context.config.cluster;
         for attempt in 0..MAX_WRITE_ATTEMPTS {
             let stored = requests.get(id, cluster).await?;
@@ -294,7 +294,7 @@ impl<'a> SudoHandler<'a> {
         let cluster = Arc::clone(&self.context.config.cluster);
         let api_request = api_request.clone();
         let task = tokio::spawn(async move {
-            let requests = &app.store.sudo_requests;
+            let requests = &app.sudo_requests;
             let outcome = match old {
                 Some(old) => requests.replace(old, &new, &cluster).await?,
                 None => requests
@@ -316,7 +316,6 @@ impl<'a> SudoHandler<'a> {
     async fn list(&self) -> Result<Vec<SudoRequest>, Refusal> {
         let mut role_requests = self
             .app
-            .store
             .sudo_requests
             .list(None, &self.context.config.cluster)
             .await?;

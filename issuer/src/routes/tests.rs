@@ -153,10 +153,10 @@ impl TestIssuer {
         let now = Arc::clone(&clock);
         let clock_fn: Clock = Arc::new(move || Timestamp::from_unix(now.load(Ordering::Relaxed)));
         let api_server = FakeApiServer::default();
-        let store = Arc::new(api_server.store(&revocations, Arc::clone(&clock_fn)));
+        let clients = api_server.clients(&clock_fn);
         let shared_config = Arc::new(ArcSwap::from_pointee(active));
         let audit = AuditLog::start(audit_sink.clone()).unwrap().0;
-        let (mut app, outbox) = App::new(shared_config, revocations, store, audit, clock_fn);
+        let (mut app, outbox) = App::new(shared_config, revocations, &clients, audit, clock_fn);
         app.body_timeout = Duration::from_secs(1);
         let ca_pem = std::fs::read_to_string(dir.path().join("ca.crt")).unwrap();
         Self {

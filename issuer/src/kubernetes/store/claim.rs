@@ -7,10 +7,12 @@
 use gatepass_break_glass::certificate::GROUP;
 use k8s_openapi::api::core::v1::{Event, EventSource, ObjectReference};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::Client;
 use kube::api::{Api, PostParams};
 use kube::core::response::reason::ALREADY_EXISTS;
 
-use super::{Store, error_message};
+use super::clients::Clients;
+use super::error_message;
 
 #[derive(Debug, PartialEq, Eq)]
 #[must_use]
@@ -20,11 +22,18 @@ pub(crate) enum Claim {
     Lost,
 }
 
-impl Store {
+#[derive(Clone)]
+pub struct Claims(Client);
+
+impl Claims {
+    pub(crate) fn new(clients: &Clients) -> Self {
+        Self(clients.quick.clone())
+    }
+
     /// Claims the notification with this ID. The Event names no user, because many users can read
     /// Events.
     pub(crate) async fn claim_break_glass_notification(&self, id: &str) -> Result<Claim, String> {
-        let client = self.quick.client.clone();
+        let client = self.0.clone();
         let event = Event {
             metadata: ObjectMeta {
                 name: Some(format!("gatepass-break-glass.{id}")),

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use axum::body::Bytes;
 use gatepass_api::revocation::{PLURAL, Revocation};
-use gatepass_core::policy::revocation::RevocationCache;
 use kube::Client;
 use link::Link;
 pub(crate) use link::{Incident, NewConnections};
@@ -19,7 +18,7 @@ use time::format_description::well_known::Rfc2822;
 use tokio::sync::watch;
 use tower::util::rng::HasherRng;
 
-use super::{READ_TIMEOUT, Store};
+use super::clients::{Clients, READ_TIMEOUT};
 use crate::clock::Clock;
 use crate::kubernetes::api_server::Connections;
 
@@ -267,14 +266,12 @@ impl Connections for FakeApiServer {
 }
 
 impl FakeApiServer {
-    pub(crate) fn store(&self, revocations: &Arc<RevocationCache>, clock: Clock) -> Store {
-        self.state().clock = Some(Arc::clone(&clock));
+    /// Clients that use this link. The responses have the time of `clock`.
+    pub(crate) fn clients(&self, clock: &Clock) -> Clients {
+        self.state().clock = Some(Arc::clone(clock));
         // The same delays in every run, so that a failure can be repeated.
         let jitter = HasherRng::with_hasher(BuildHasherDefault::<DefaultHasher>::new());
-        Store {
-            jitter: Mutex::new(Box::new(jitter)),
-            ..Store::with_connections(Box::new(self.clone()), Arc::clone(revocations), clock)
-        }
+        Clients::with_connections(self.clone(), jitter)
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, FakeState> {

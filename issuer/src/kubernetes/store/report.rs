@@ -1,49 +1,56 @@
 //! Records what this replica sees, and writes it to the status of revocations. The watch never
 //! waits for these writes.
 
+mod probing;
+
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use gatepass_api::revocation::CHECKED;
 use gatepass_api::revocation::status::{ACCEPTED, Status};
 use gatepass_api::revocation::verdict::{CONFIRMATION_TIMEOUT, SETTLE_TIME};
+use gatepass_api::revocation::{CHECKED, KIND};
 use gatepass_core::cluster::Cluster;
 use gatepass_core::flows::credential::{GatewayCredential, Origin};
-use gatepass_core::timestamp::Timestamp;
+use gatepass_core::policy::revocation::RevocationCache;
 use kube::api::{Patch, PatchParams};
 use kube::core::response::reason::{CONFLICT, NOT_FOUND};
+use probing::Probes;
 use serde_json::Value;
 use tokio::sync::{Notify, mpsc};
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use super::clients::Clients;
+use super::error_message;
 use super::lookalikes::Candidates;
+use super::resource::ResourceClient;
 use super::revocation_object::RevocationObject;
 use super::seen::{Seen, Sighting};
 use super::status::{ReplicaView, StatusUpdate};
+use super::status_queue::STATUS_QUEUE_SIZE;
 use super::superseded::SupersededVersions;
-use super::{Store, error_message};
+use crate::clock::Clock;
+use crate::kubernetes::api_server::Connections;
 use crate::kubernetes::lookup::get_if_exists;
 use crate::sync::lock;
 
-/// The maximum number of queued status updates. If an update is dropped, it is queued again when
-/// its object is next read.
-pub(super) const STATUS_QUEUE_SIZE: usize = 1024;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The queue of revocations whose status may need an update, each with the time at which it was
-/// read.
-pub(super) type StatusQueue = mpsc::Sender<(Instant, RevocationObject)>;
+/// Revocations that wait for a probe or for their delay, each with a time.
+type Queue = mpsc::Sender<(Instant, RevocationObject)>;
 
-pub(super) fn queue_status(revocation: RevocationObject, status_queue: &StatusQueue) {
-    let _full = status_queue.try_send((Instant::now(), revocation));
-}
-
-/// The state behind the statuses that this replica writes.
-#[derive(Debug, Default)]
-pub(super) struct Observations {
+/// Writes the status of revocations, from what this replica has seen.
+pub struct StatusReporter {
+    connections: Arc<dyn Connections>,
+    /// The client for `Revocation` objects that waits for a slow etcd.
+    resource: ResourceClient,
+    /// The same with a short timeout, on the watch's connections.
+    quick: ResourceClient,
+    revocations: Arc<RevocationCache>,
+    clock: Clock,
+    probes: Probes,
     seen: Mutex<Seen>,
     is_enforcing: AtomicBool,
     is_direct: AtomicBool,
@@ -54,38 +61,50 @@ pub(super) struct Observations {
     is_error_logged: AtomicBool,
 }
 
-impl Observations {
-    pub(super) fn new(started_at: Timestamp) -> Self {
+impl StatusReporter {
+    pub(super) fn new(clients: &Clients, revocations: Arc<RevocationCache>, clock: Clock) -> Self {
         Self {
-            seen: Mutex::new(Seen::new(started_at)),
-            ..Self::default()
+            connections: Arc::clone(&clients.connections),
+            resource: ResourceClient::gatepass(clients.slow.clone(), KIND),
+            quick: ResourceClient::gatepass(clients.quick.clone(), KIND),
+            revocations,
+            probes: Probes::default(),
+            seen: Mutex::new(Seen::new(clock())),
+            clock,
+            is_enforcing: AtomicBool::new(false),
+            is_direct: AtomicBool::new(false),
+            outdated: Mutex::default(),
+            has_outdated: Notify::new(),
+            superseded: SupersededVersions::default(),
+            is_error_logged: AtomicBool::new(false),
         }
     }
 
-    pub(super) fn seen(&self) -> MutexGuard<'_, Seen> {
+    fn seen(&self) -> MutexGuard<'_, Seen> {
         lock(&self.seen)
     }
-}
 
-impl Store {
+    /// Forgets users who were not seen for a week.
+    pub(super) fn forget_old_users(&self) {
+        self.seen().forget_old((self.clock)());
+    }
+
     /// Records that revocations are enforced, either through the authorization webhook or by the
     /// gateway.
     pub(crate) fn mark_enforced(&self) {
-        self.observations
-            .is_enforcing
-            .store(true, Ordering::Relaxed);
+        self.is_enforcing.store(true, Ordering::Relaxed);
     }
 
     /// Records that an API server enforces revocations through the authorization webhook.
     pub(crate) fn mark_webhook_called(&self) {
-        self.observations.is_direct.store(true, Ordering::Relaxed);
+        self.is_direct.store(true, Ordering::Relaxed);
         self.mark_enforced();
     }
 
     /// Remembers a user. If their username is blocked, the block is extended to their account.
     fn record_user(&self, sighting: &Sighting<'_>, cluster: &Cluster) {
         let is_new = {
-            let mut seen = self.observations.seen();
+            let mut seen = self.seen();
             seen.providers = cluster.providers().map(str::to_owned).collect();
             seen.add(sighting, cluster.prefixes())
         };
@@ -96,10 +115,10 @@ impl Store {
     }
 
     /// Has the status of these revocations checked again.
-    pub(super) fn mark_outdated(&self, names: impl IntoIterator<Item = String>) {
+    fn mark_outdated(&self, names: impl IntoIterator<Item = String>) {
         for name in names {
-            lock(&self.observations.outdated).insert(name);
-            self.observations.has_outdated.notify_one();
+            lock(&self.outdated).insert(name);
+            self.has_outdated.notify_one();
         }
     }
 
@@ -119,14 +138,14 @@ impl Store {
         sighting: &Sighting<'_>,
         cluster: &Cluster,
     ) {
-        self.observations.seen().add_id(credential_id);
+        self.seen().add_id(credential_id);
         self.record_user(sighting, cluster);
     }
 
     /// Remembers a credential that was presented to the gateway, and its user. Another replica may
     /// have issued it, or this one before a restart.
     pub(crate) fn record_credential(&self, credential: &GatewayCredential, cluster: &Cluster) {
-        let is_new = self.observations.seen().add_id(&credential.credential_id);
+        let is_new = self.seen().add_id(&credential.credential_id);
         let login = match &credential.origin {
             Origin::Login(login) => login,
             // Revoking a name has no effect on break-glass.
@@ -176,8 +195,7 @@ impl Store {
         read().await
     }
 
-    /// Whether to check the status of a revocation from a list. A list can have more revocations
-    /// than the queue holds.
+    /// Whether to check the status of a revocation from a list.
     pub(super) fn may_need_status(&self, object: &RevocationObject) -> bool {
         let Ok(revocation) = object.validate() else {
             return true;
@@ -191,7 +209,7 @@ impl Store {
             return false;
         }
 
-        self.observations.seen().contains(&revocation.spec().target)
+        self.seen().contains(&revocation.spec().target)
     }
 
     /// Updates the status of each queued revocation, and of each that is marked as outdated.
@@ -228,12 +246,7 @@ impl Store {
         );
     }
 
-    pub(super) async fn write_or_delay(
-        &self,
-        read_at: Instant,
-        object: RevocationObject,
-        delayed: &StatusQueue,
-    ) {
+    async fn write_or_delay(&self, read_at: Instant, object: RevocationObject, delayed: &Queue) {
         match self.status_update(&object).await {
             Some(update) if update.delay.is_zero() => {
                 self.patch_status(&object, update.patch).await
@@ -243,10 +256,10 @@ impl Store {
         }
     }
 
-    async fn write_outdated(&self, awaiting_probe: &StatusQueue) {
+    async fn write_outdated(&self, awaiting_probe: &Queue) {
         loop {
-            self.observations.has_outdated.notified().await;
-            let names = std::mem::take(&mut *lock(&self.observations.outdated));
+            self.has_outdated.notified().await;
+            let names = std::mem::take(&mut *lock(&self.outdated));
 
             for name in names {
                 let response = get_if_exists(&self.resource.api, &name).await;
@@ -267,14 +280,14 @@ impl Store {
         // need the lock, nor the watch if the runtime has one thread.
         yield_now().await;
         let target = object.target();
-        let candidates = target.map(|target| self.observations.seen().candidates(target));
+        let candidates = target.map(|target| self.seen().candidates(target));
         let lookalikes = candidates.map(Candidates::compare).unwrap_or_default();
 
         let replica = ReplicaView {
             lookalikes: &lookalikes,
-            seen: &self.observations.seen(),
-            is_enforcing: self.observations.is_enforcing.load(Ordering::Relaxed),
-            is_direct: self.observations.is_direct.load(Ordering::Relaxed),
+            seen: &self.seen(),
+            is_enforcing: self.is_enforcing.load(Ordering::Relaxed),
+            is_direct: self.is_direct.load(Ordering::Relaxed),
             probe: self.probes.latest(),
             revocations: &self.revocations,
             now: (self.clock)(),
@@ -289,7 +302,7 @@ impl Store {
     }
 
     async fn patch_status(&self, object: &RevocationObject, patch: Value) {
-        if self.observations.superseded.contains(object) {
+        if self.superseded.contains(object) {
             return;
         }
 
@@ -312,13 +325,11 @@ impl Store {
 
         match result {
             Ok(stored) => {
-                self.observations
-                    .is_error_logged
-                    .store(false, Ordering::Relaxed);
+                self.is_error_logged.store(false, Ordering::Relaxed);
 
                 let stored = RevocationObject::new(stored);
                 if stored.version != object.version {
-                    self.observations.superseded.record(object);
+                    self.superseded.record(object);
                 }
                 if stored.status.are_accounts_pruned() {
                     tracing::warn!(
@@ -331,17 +342,14 @@ impl Store {
             }
             // Another replica wrote the status first, or the object was changed or deleted.
             Err(kube::Error::Api(status)) if matches!(&*status.reason, CONFLICT | NOT_FOUND) => {
-                self.observations.superseded.record(object);
+                self.superseded.record(object);
             }
             Err(error) => self.log_status_error(&error),
         }
     }
 
     fn log_status_error(&self, error: &kube::Error) {
-        let was_logged = self
-            .observations
-            .is_error_logged
-            .swap(true, Ordering::Relaxed);
+        let was_logged = self.is_error_logged.swap(true, Ordering::Relaxed);
         if !was_logged {
             tracing::warn!(
                 error = error_message(error),

@@ -22,6 +22,7 @@ const LARGE_PAGE: u32 = 1000;
 const LONG_LIST: i64 = 2000;
 
 /// A client for one kind of object, across the whole cluster.
+#[derive(Clone)]
 pub(crate) struct ResourceClient {
     pub(crate) client: Client,
     pub(crate) api: Api<Object>,

@@ -12,11 +12,11 @@ use gatepass_core::policy::user::UserSession;
 use gatepass_core::refusal::Refusal;
 use gatepass_core::timestamp::Timestamp;
 use gatepass_core::token::marker::MarkerKeys;
-use kube::Client;
 use kube::api::{DeleteParams, ListParams, ObjectMeta, PostParams, ResourceExt as _, WatchParams};
 use kube::core::response::reason::CONFLICT;
 use tokio::time::Instant;
 
+use super::clients::Clients;
 use super::error_message;
 use super::hedge::{CallError as _, HEDGE_DELAY, hedged};
 use super::object::Object;
@@ -56,10 +56,10 @@ pub(crate) enum WriteOutcome {
 }
 
 impl SudoRequests {
-    pub(super) fn new(client: Client, watch_client: Client) -> Self {
+    pub(crate) fn new(clients: &Clients) -> Self {
         Self {
-            objects: ResourceClient::gatepass(client, KIND),
-            watches: ResourceClient::gatepass(watch_client, KIND),
+            objects: ResourceClient::gatepass(clients.slow.clone(), KIND),
+            watches: ResourceClient::gatepass(clients.quick.clone(), KIND),
         }
     }
 

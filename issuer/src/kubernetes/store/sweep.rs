@@ -1,7 +1,9 @@
 //! Deletes expired revocations and old sudo requests, using the API server's clock.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use gatepass_core::policy::revocation::RevocationCache;
 use gatepass_core::timestamp::Timestamp;
 use hyper::{Request, header};
 use kube::api::DeleteParams;
@@ -10,8 +12,12 @@ use kube::core::response::reason::{CONFLICT, NOT_FOUND};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc2822;
 
+use super::error_message;
+use super::report::StatusReporter;
+use super::resource::ResourceClient;
 use super::revocation_object::RevocationObject;
-use super::{Store, error_message};
+use super::sudo_requests::SudoRequests;
+use crate::clock::Clock;
 use crate::kubernetes::lookup::get_if_exists;
 
 /// The interval between sweeps. It can be long, because an expired revocation has no effect.
@@ -37,7 +43,15 @@ pub(crate) enum SweepError {
     ClockSkew(i64),
 }
 
-impl Store {
+pub(crate) struct Sweeper {
+    pub(super) resource: ResourceClient,
+    pub(super) sudo_requests: SudoRequests,
+    pub(super) revocations: Arc<RevocationCache>,
+    pub(super) statuses: Arc<StatusReporter>,
+    pub(super) clock: Clock,
+}
+
+impl Sweeper {
     pub(super) async fn sweep_forever(&self) {
         for round in 0_u64.. {
             tokio::time::sleep(SWEEP_INTERVAL).await;
@@ -59,7 +73,7 @@ impl Store {
 
     /// Deletes expired revocations, and forgets users who were not seen for a week.
     pub(super) async fn sweep(&self) -> Result<(), SweepError> {
-        self.observations.seen().forget_old((self.clock)());
+        self.statuses.forget_old_users();
 
         let now = self.verified_server_time().await?;
         for name in self.revocations.expired_names(now) {

@@ -3,16 +3,20 @@ mod incidents;
 mod odd_objects;
 
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
 
 use gatepass_api::revocation::{RevocationSpec, Target};
 use gatepass_core::policy::revocation::{MAX_VIEW_AGE, Mode, ValidRevocation};
 use gatepass_core::timestamp::Timestamp;
+use kube::api::ListParams;
 use serde_json::{Value, json};
 
+use super::clients::READ_TIMEOUT;
+use super::failure::remedy;
 use super::fake::FakeApiServer;
 use super::revocation_object::RevocationObject;
 use super::sweep::SweepError;
-use super::watch::LARGE_LIST;
+use super::view::LARGE_LIST;
 use super::*;
 
 const NOW: Timestamp = Timestamp::from_unix(1_790_000_000);
@@ -53,20 +57,28 @@ struct Fixture {
 
 impl Fixture {
     fn new() -> Self {
+        Self::with_clients(|_, _| {})
+    }
+
+    fn with_clients(change: impl FnOnce(&FakeApiServer, &mut Clients)) -> Self {
         let api_server = FakeApiServer::default();
         let revocations = Arc::new(RevocationCache::new(Mode::BestEffort));
         let time = Arc::new(AtomicI64::new(NOW.to_unix()));
-        let clock = Arc::clone(&time);
-        let store = api_server.store(
-            &revocations,
-            Arc::new(move || Timestamp::from_unix(clock.load(Ordering::SeqCst))),
-        );
+        let now = Arc::clone(&time);
+        let clock: Clock = Arc::new(move || Timestamp::from_unix(now.load(Ordering::SeqCst)));
+
+        let mut clients = api_server.clients(&clock);
+        change(&api_server, &mut clients);
         Self {
             api_server,
-            store: Arc::new(store),
+            store: Arc::new(Store::new(&clients, &revocations, clock)),
             revocations,
             time,
         }
+    }
+
+    fn now(&self) -> Timestamp {
+        Timestamp::from_unix(self.time.load(Ordering::SeqCst))
     }
 
     /// Advances both Tokio's clock and the store's clock.
@@ -78,8 +90,7 @@ impl Fixture {
     }
 
     fn cache_age(&self) -> Option<u64> {
-        let now = Timestamp::from_unix(self.time.load(Ordering::SeqCst));
-        self.revocations.age(now).map(|age| age.as_secs())
+        self.revocations.age(self.now()).map(|age| age.as_secs())
     }
 
     fn insert(&self, name: &str, spec: Value) {
@@ -202,10 +213,7 @@ async fn relists_after_interrupted_watch() {
         "{:?}",
         fixture.cache_age()
     );
-    let cause = fixture
-        .store
-        .revocations
-        .disconnect_reason((fixture.store.clock)());
+    let cause = fixture.revocations.disconnect_reason(fixture.now());
     assert_eq!(cause, Some("the API server refuses to list revocations"));
     watch_task.abort();
 }
@@ -341,14 +349,22 @@ async fn put_applies_immediately_and_merges() {
             .clone()
             .unwrap()
     };
-    store.put("a", &spec_for_alice(EARLIER)).await.unwrap();
+    store
+        .writer
+        .put("a", &spec_for_alice(EARLIER))
+        .await
+        .unwrap();
     assert_eq!(
         revocations.count(),
         1,
         "the revocation must apply before the watch delivers it"
     );
     assert_eq!(api_server.take_requests(), ["POST revocations"]);
-    store.put("a", &spec_for_alice(EARLIER)).await.unwrap();
+    store
+        .writer
+        .put("a", &spec_for_alice(EARLIER))
+        .await
+        .unwrap();
     assert_eq!(
         api_server.take_requests(),
         ["POST revocations", "GET a"],
@@ -357,7 +373,7 @@ async fn put_applies_immediately_and_merges() {
 
     // Another client updates the object concurrently, twice.
     api_server.state().conflicts = 2;
-    store.put("a", &spec_for_alice(LATER)).await.unwrap();
+    store.writer.put("a", &spec_for_alice(LATER)).await.unwrap();
     let requests = api_server.take_requests();
     assert_eq!(
         requests
@@ -368,19 +384,23 @@ async fn put_applies_immediately_and_merges() {
         "{requests:?}"
     );
     assert_eq!(stored_cutoff(), LATER);
-    store.put("a", &spec_for_alice(EARLIER)).await.unwrap();
+    store
+        .writer
+        .put("a", &spec_for_alice(EARLIER))
+        .await
+        .unwrap();
     assert_eq!(stored_cutoff(), LATER, "the cutoff must not move backwards");
     assert_eq!(revocations.count(), 1);
 
     // The write fails if an object with that name has a different target.
     let spec_for_bob: RevocationSpec =
         serde_json::from_value(json!({"target": {"user": "bob"}})).unwrap();
-    let error = store.put("a", &spec_for_bob).await.unwrap_err();
+    let error = store.writer.put("a", &spec_for_bob).await.unwrap_err();
     assert!(matches!(error, WriteError::TargetMismatch(_)), "{error}");
     // It also fails if every attempt conflicts.
     api_server.state().conflicts = usize::MAX;
     let even_later = spec_for_alice("2026-09-21T14:13:40Z");
-    let error = store.put("a", &even_later).await.unwrap_err();
+    let error = store.writer.put("a", &even_later).await.unwrap_err();
     assert!(matches!(error, WriteError::Conflict(_)), "{error}");
 }
 
@@ -388,10 +408,11 @@ async fn put_applies_immediately_and_merges() {
 async fn relist_reconciles_concurrent_writes() {
     let fixture = Fixture::new();
     fixture.api_server.state().slow = true;
-    let (status_queue, _receiver) = mpsc::channel(STATUS_QUEUE_SIZE);
+    let (status_queue, _receiver) = StatusQueue::new(|_| true);
     let write = async {
         fixture
             .store
+            .writer
             .put("deleted", &spec_for_alice(EARLIER))
             .await
             .unwrap();
@@ -400,11 +421,12 @@ async fn relist_reconciles_concurrent_writes() {
         tokio::time::sleep(Duration::from_millis(1500)).await;
         fixture
             .store
+            .writer
             .put("late", &spec_for_alice(EARLIER))
             .await
             .unwrap();
     };
-    let (relist_result, ()) = tokio::join!(fixture.store.relist(&status_queue), write);
+    let (relist_result, ()) = tokio::join!(fixture.store.view.relist(&status_queue), write);
     relist_result.unwrap();
     assert_eq!(fixture.revocations.count(), 1);
 }
@@ -472,13 +494,13 @@ async fn sweep_deletes_only_expired_unchanged_objects() {
         fixture.insert(name, spec);
     }
 
-    let (status_queue, _receiver) = mpsc::channel(STATUS_QUEUE_SIZE);
-    fixture.store.relist(&status_queue).await.unwrap();
+    let (status_queue, _receiver) = StatusQueue::new(|_| true);
+    fixture.store.view.relist(&status_queue).await.unwrap();
     let sweep_at = async |seconds: i64| {
         fixture
             .time
             .store(NOW.add_seconds(seconds).to_unix(), Ordering::SeqCst);
-        fixture.store.sweep().await.unwrap();
+        fixture.store.sweeper.sweep().await.unwrap();
     };
     fixture.api_server.take_requests();
 
@@ -518,14 +540,14 @@ async fn sweep_requires_agreeing_clocks() {
         "r",
         json!({"target": {"user": "a"}, "expiresAt": "2026-09-21T14:14:20Z"}),
     );
-    let (status_queue, _receiver) = mpsc::channel(STATUS_QUEUE_SIZE);
-    fixture.store.relist(&status_queue).await.unwrap();
+    let (status_queue, _receiver) = StatusQueue::new(|_| true);
+    fixture.store.view.relist(&status_queue).await.unwrap();
     const SKEW: i64 = 13 * 3600;
     // Either the replica's clock or the API server's is ahead.
     for (time, clock_skew) in [(NOW.add_seconds(SKEW), SKEW), (NOW, -SKEW)] {
         fixture.time.store(time.to_unix(), Ordering::SeqCst);
         fixture.api_server.state().clock_skew = clock_skew;
-        let error = fixture.store.sweep().await.unwrap_err();
+        let error = fixture.store.sweeper.sweep().await.unwrap_err();
         assert!(
             matches!(error, SweepError::ClockSkew(skew) if skew == clock_skew),
             "{error}"
@@ -536,7 +558,7 @@ async fn sweep_requires_agreeing_clocks() {
         .time
         .store(NOW.add_seconds(SKEW).to_unix(), Ordering::SeqCst);
     fixture.api_server.state().clock = None;
-    let error = fixture.store.sweep().await.unwrap_err();
+    let error = fixture.store.sweeper.sweep().await.unwrap_err();
     assert!(matches!(error, SweepError::MissingDate), "{error}");
     assert_eq!(fixture.stored_names(), ["r"]);
 }

@@ -1,18 +1,24 @@
 //! Writes revocations.
 
+use std::sync::Arc;
+
 use gatepass_api::revocation::{GROUP, KIND, RevocationSpec, VERSION};
 use gatepass_core::flows::logout::Logout;
-use gatepass_core::policy::revocation::ValidRevocation;
+use gatepass_core::policy::revocation::{RevocationCache, ValidRevocation};
 use gatepass_core::refusal::Refusal;
 use gatepass_core::timestamp::Timestamp;
 use kube::api::{Api, PostParams};
 use kube::core::response::reason::{ALREADY_EXISTS, CONFLICT, NOT_FOUND};
 use serde_json::json;
 
+use super::clients::MAX_WRITE_ATTEMPTS;
+use super::error_message;
 use super::hedge::{CallError, hedged};
+use super::mirror::Mirror;
 use super::object::Object;
+use super::resource::ResourceClient;
 use super::revocation_object::RevocationObject;
-use super::{MAX_WRITE_ATTEMPTS, Store, error_message};
+use super::view::View;
 use crate::kubernetes::lookup::get_if_exists;
 
 const ERROR_PREFIX: &str = "the revocation could not be written";
@@ -43,7 +49,30 @@ impl CallError for WriteError {
     }
 }
 
-impl Store {
+/// Writes revocations, and puts them into effect on this replica without waiting for the watch.
+pub struct Writer {
+    /// The client for `Revocation` objects that waits for a slow etcd.
+    resource: ResourceClient,
+    /// The same with a short timeout, on the watch's connections.
+    quick: ResourceClient,
+    revocations: Arc<RevocationCache>,
+    mirror: Arc<Mirror>,
+    /// A logout holds one of these locks while it checks the limit and writes. All logouts of one
+    /// user take the same lock. Each holds the last revocation that was written under it.
+    logout_locks: [tokio::sync::Mutex<Option<RevocationSpec>>; 32],
+}
+
+impl Writer {
+    pub fn new(view: &View) -> Self {
+        Self {
+            resource: view.resource.clone(),
+            quick: view.quick.clone(),
+            revocations: Arc::clone(&view.revocations),
+            mirror: Arc::clone(&view.mirror),
+            logout_locks: Default::default(),
+        }
+    }
+
     /// Writes the revocation for a logout, unless the user has reached the limit on logouts.
     /// Logouts at other replicas count toward the limit once the watch has delivered them.
     pub(crate) async fn log_out(&self, logout: &Logout) -> Result<(), Refusal> {

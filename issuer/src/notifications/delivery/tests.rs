@@ -124,13 +124,13 @@ async fn skips_break_glass_message_only_if_already_claimed() {
     for (credential_id, expected) in [("a", false), ("a", true), ("b", false)] {
         let message = break_glass_message(&issuer, credential_id);
         assert_eq!(
-            is_claimed_by_other_replica(&issuer.app.store, &message).await,
+            is_claimed_by_other_replica(&issuer.app.claims, &message).await,
             expected
         );
     }
     issuer.api_server.state().broken = true;
     assert!(
-        !is_claimed_by_other_replica(&issuer.app.store, &break_glass_message(&issuer, "a")).await
+        !is_claimed_by_other_replica(&issuer.app.claims, &break_glass_message(&issuer, "a")).await
     );
 }
 

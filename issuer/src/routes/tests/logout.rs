@@ -5,6 +5,7 @@ use gatepass_core::flows::logout::{MAX_REVOKED_SESSIONS, MAX_REVOKED_TOKENS};
 use gatepass_core::token::ids::{base32, subject_id};
 
 use super::*;
+use crate::kubernetes::store::Store;
 
 const PATH: &str = "/v1/logout";
 
@@ -77,7 +78,7 @@ pub(super) async fn log_out(issuer: &TestIssuer, session: String, login_time: Ti
         .load()
         .cluster
         .session_logout(session, login_time);
-    issuer.app.store.log_out(&logout).await.is_ok()
+    issuer.app.store.writer.log_out(&logout).await.is_ok()
 }
 
 #[tokio::test]
@@ -147,11 +148,12 @@ async fn delegation_limit_does_not_block_login_or_logout() {
 async fn enforces_logout_limit_across_replicas() {
     let (issuer, mut replica) = (TestIssuer::new(), TestIssuer::new());
     let app = &mut replica.app;
-    app.store = Arc::new(
-        issuer
-            .api_server
-            .store(&app.revocations, Arc::clone(&app.clock)),
-    );
+    let clients = issuer.api_server.clients(&app.clock);
+    app.store = Arc::new(Store::new(
+        &clients,
+        &app.revocations,
+        Arc::clone(&app.clock),
+    ));
     // These revocations have already expired, but they count against the limit until the periodic
     // cleanup deletes them.
     let log_out_expired = |number| {
@@ -383,7 +385,7 @@ async fn allows_logout_after_backchannel_logout() {
         reason: None,
         expires_at: None,
     };
-    issuer.app.store.put("s", &spec).await.unwrap();
+    issuer.app.store.writer.put("s", &spec).await.unwrap();
     assert_logged_out(
         &issuer
             .post_to(PATH, &logout_request(ExchangeRequest::new()))

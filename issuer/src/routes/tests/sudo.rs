@@ -182,7 +182,12 @@ impl TestIssuer {
 
     pub(super) async fn revoke(&self, target: Target) {
         let spec: RevocationSpec = serde_json::from_value(json!({"target": target})).unwrap();
-        self.app.store.put("by-an-operator", &spec).await.unwrap();
+        self.app
+            .store
+            .writer
+            .put("by-an-operator", &spec)
+            .await
+            .unwrap();
     }
 }
 
@@ -687,7 +692,7 @@ async fn limits_stored_requests_per_user() {
         .assert_denied(Error::DailyLimit(200));
     for (seconds, expected_count) in [(30 * 86400, 200), (30 * 86400 + 1, 0)] {
         issuer.set_clock_offset(seconds);
-        issuer.app.store.sweep_requests().await.unwrap();
+        issuer.app.store.sweeper.sweep_requests().await.unwrap();
         assert_eq!(issuer.api_server.state().objects.len(), expected_count);
     }
 }

@@ -75,13 +75,7 @@ async fn render_page(
 ) -> Result<Response, Refusal> {
     let sudo = sudo_handler(browser, credential, None, audit_context)?;
     let cluster = browser.cluster();
-    let stored_request = browser
-        .app
-        .store
-        .sudo_requests
-        .get(&id, cluster)
-        .await?
-        .request;
+    let stored_request = browser.app.sudo_requests.get(&id, cluster).await?.request;
     if !sudo.participant.can_view(&stored_request) {
         return Err(Error::NotAnApprover.into());
     }

@@ -32,15 +32,15 @@ impl Replica {
     async fn start(api_server: &FakeApiServer) -> Self {
         let time = Arc::new(AtomicI64::new(NOW.to_unix()));
         let now = Arc::clone(&time);
-        let clock = Arc::new(move || Timestamp::from_unix(now.load(Ordering::Relaxed)));
+        let clock: Clock = Arc::new(move || Timestamp::from_unix(now.load(Ordering::Relaxed)));
         let link = api_server.new_link();
         let revocations = Arc::new(RevocationCache::new(Mode::BestEffort));
-        let store = Arc::new(link.store(&revocations, clock));
-        store.mark_enforced();
+        let store = Arc::new(Store::new(&link.clients(&clock), &revocations, clock));
+        store.statuses.mark_enforced();
 
         let sink = MemorySink::default();
         let (audit, writer) = AuditLog::start(sink.clone()).unwrap();
-        let recorder = store.change_log().start(audit, "cluster".into());
+        let recorder = store.view.record_changes(audit, "cluster".into());
         let watch = tokio::spawn(Arc::clone(&store).watch_forever()).abort_handle();
         settle().await;
 
@@ -269,7 +269,7 @@ async fn records_the_removal_of_an_own_write_that_no_watch_delivered() {
 
     // The link works only for the write.
     replica.link.set_cut_off(false);
-    replica.store.put(&name, &spec).await.unwrap();
+    replica.store.writer.put(&name, &spec).await.unwrap();
     replica
         .miss(|| drop(api_server.state().delete(&name)))
         .await;

@@ -26,7 +26,8 @@ impl SlowServer {
 
         let config = anonymous_config(&url, Some(&ca)).unwrap();
         let revocations = Arc::new(RevocationCache::new(Mode::BestEffort));
-        let store = Store::new(config, revocations, Arc::new(|| NOW)).unwrap();
+        let clients = Clients::new(config).unwrap();
+        let store = Store::new(&clients, &revocations, Arc::new(|| NOW));
         (Self { listener, tls }, store)
     }
 
@@ -54,7 +55,7 @@ async fn respond_with_version(stream: &mut TlsStream<TcpStream>, version: &str) 
 #[tokio::test(start_paused = true)]
 async fn quick_read_is_repeated_on_a_connection_that_was_slow_to_open() {
     let (server, store) = SlowServer::with_store().await;
-    let read = tokio::spawn(async move { store.quick_read().await });
+    let read = tokio::spawn(async move { store.view.quick_read().await });
     let _clock_guard = hold_clock();
 
     let mut stream = server.receive_request().await;
@@ -68,7 +69,7 @@ async fn quick_read_is_repeated_on_a_connection_that_was_slow_to_open() {
 #[tokio::test(start_paused = true)]
 async fn quick_read_times_out_before_the_api_server_gives_up_on_its_cache() {
     let (server, store) = SlowServer::with_store().await;
-    let read = tokio::spawn(async move { store.quick_read().await });
+    let read = tokio::spawn(async move { store.view.quick_read().await });
 
     let _silent_stream = server.receive_request().await;
     let sent_at = Instant::now();
@@ -88,7 +89,7 @@ async fn busy_replica_does_not_take_a_late_response_for_a_quick_one() {
     fixture.api_server.state().version += 1;
 
     // By the time that the replica looks, both the response and its timeout are due.
-    let mut read = std::pin::pin!(fixture.store.quick_read());
+    let mut read = std::pin::pin!(fixture.store.view.quick_read());
     let outcome = loop {
         if let Ok(outcome) = tokio::time::timeout(Duration::from_millis(10), &mut read).await {
             break outcome;
@@ -102,7 +103,7 @@ async fn busy_replica_does_not_take_a_late_response_for_a_quick_one() {
 #[tokio::test(start_paused = true)]
 async fn silent_connection_fails_the_first_list_five_seconds_after_its_handshake() {
     let (server, store) = SlowServer::with_store().await;
-    let list = tokio::spawn(async move { store.relist(&mpsc::channel(1).0).await });
+    let list = tokio::spawn(async move { store.view.relist(&StatusQueue::new(|_| true).0).await });
 
     let _silent_stream = server.receive_request().await;
     let sent_at = Instant::now();
@@ -115,7 +116,7 @@ async fn silent_connection_fails_the_first_list_five_seconds_after_its_handshake
 #[tokio::test(start_paused = true)]
 async fn other_calls_wait_for_thirty_seconds() {
     let (server, store) = SlowServer::with_store().await;
-    let list = tokio::spawn(async move { store.check().await });
+    let list = tokio::spawn(async move { store.view.check().await });
 
     let _silent_stream = server.receive_request().await;
     let sent_at = Instant::now();
@@ -128,7 +129,7 @@ async fn other_calls_wait_for_thirty_seconds() {
 #[tokio::test(start_paused = true)]
 async fn read_timeout_does_not_apply_to_the_webhook_probe() {
     let (server, store) = SlowServer::with_store().await;
-    let client = store.connections.separate_client();
+    let client = store.view.clients.connections.separate_client();
     let request = tokio::spawn(async move { client.apiserver_version().await });
 
     let _silent_stream = server.receive_request().await;
@@ -145,23 +146,24 @@ async fn read_that_cannot_connect_discards_no_connection_and_confirms_nothing() 
     let url = format!("https://{}", closed_port.local_addr().unwrap());
     let unreachable = api_server::client(&anonymous_config(&url, Some(&ca)).unwrap()).unwrap();
 
-    let mut fixture = Fixture::new();
-    let reachable = fixture.api_server.client();
-    let service = tower::service_fn(move |request: Request<kube::client::Body>| {
-        let is_consistent_read = request.uri().to_string().contains("fieldSelector");
-        let client = if is_consistent_read {
-            unreachable.clone()
-        } else {
-            reachable.clone()
-        };
-        async move { client.send(request).await }
+    let fixture = Fixture::with_clients(|api_server, clients| {
+        let reachable = api_server.client();
+        let service = tower::service_fn(move |request: Request<kube::client::Body>| {
+            let is_consistent_read = request.uri().to_string().contains("fieldSelector");
+            let client = if is_consistent_read {
+                unreachable.clone()
+            } else {
+                reachable.clone()
+            };
+            async move { client.send(request).await }
+        });
+        clients.quick = kube::Client::new(service, "default");
+
+        // The slow checks always need a new connection.
+        let slow_link = api_server.new_link();
+        slow_link.set_cut_off(true);
+        clients.slow = slow_link.client();
     });
-    let store = Arc::get_mut(&mut fixture.store).unwrap();
-    store.quick = ResourceClient::gatepass(kube::Client::new(service, "default"), KIND);
-    // The slow checks always need a new connection.
-    let slow_link = fixture.api_server.new_link();
-    slow_link.set_cut_off(true);
-    store.resource = ResourceClient::gatepass(slow_link.client(), KIND);
 
     tokio::spawn(Arc::clone(&fixture.store).watch_forever());
     fixture.advance_clocks(20).await;

@@ -117,7 +117,11 @@ async fn logout_waits_for_a_slow_write() {
     let fixture = Fixture::new();
     fixture.api_server.set_incident(slow_etcd(12));
 
-    let outcome = fixture.store.put("a", &spec_for_alice(EARLIER)).await;
+    let outcome = fixture
+        .store
+        .writer
+        .put("a", &spec_for_alice(EARLIER))
+        .await;
 
     outcome.unwrap();
     assert_eq!(fixture.revocations.count(), 1);
@@ -182,7 +186,7 @@ async fn list_keeps_a_newer_write_of_this_replica() {
     // Only the write is quick.
     fixture.api_server.set_incident(STUCK_CACHE_WITH_OLD_ETCD);
     let spec = serde_json::from_value(block_of("bob")).unwrap();
-    fixture.store.put("bob", &spec).await.unwrap();
+    fixture.store.writer.put("bob", &spec).await.unwrap();
     fixture.api_server.set_incident(incident);
 
     fixture.holds_for(40, |it| it.is_blocked("bob")).await;
@@ -195,7 +199,7 @@ async fn late_response_to_a_write_does_not_undo_a_deletion() {
     let late_response = gate.lock().await;
     let spec = serde_json::from_value(block_of("bob")).unwrap();
 
-    let (outcome, ()) = tokio::join!(fixture.store.put("bob", &spec), async {
+    let (outcome, ()) = tokio::join!(fixture.store.writer.put("bob", &spec), async {
         fixture.advance_clocks(1).await;
         fixture.api_server.state().delete("bob");
         fixture.advance_clocks(1).await;
@@ -260,10 +264,10 @@ async fn stuck_watch_does_not_confirm_thousands_of_revocations() {
     fixture.holds_for(10, Fixture::is_recent).await;
 
     fixture.insert("bob", block_of("bob"));
-    let blocked_at = (fixture.store.clock)();
+    let blocked_at = fixture.now();
 
     let is_honest = |it: &Fixture| {
-        let since_block = (it.store.clock)().since(blocked_at).as_secs();
+        let since_block = it.now().since(blocked_at).as_secs();
         it.is_blocked("bob") || it.cache_age().unwrap() >= since_block
     };
     fixture.holds_for(40, is_honest).await;
@@ -272,11 +276,11 @@ async fn stuck_watch_does_not_confirm_thousands_of_revocations() {
 
 #[tokio::test(start_paused = true)]
 async fn status_is_written_although_new_connections_fail() {
-    let mut fixture = Fixture::new();
-    let new_connections = fixture.api_server.new_link();
-    new_connections.set_cut_off(true);
-    let store = Arc::get_mut(&mut fixture.store).unwrap();
-    store.resource = ResourceClient::gatepass(new_connections.client(), KIND);
+    let fixture = Fixture::with_clients(|api_server, clients| {
+        let new_connections = api_server.new_link();
+        new_connections.set_cut_off(true);
+        clients.slow = new_connections.client();
+    });
     fixture.insert("bob", block_of("bob"));
 
     tokio::spawn(Arc::clone(&fixture.store).watch_forever());

@@ -36,6 +36,7 @@ use crate::clock::Clock;
 use crate::config::active::ActiveConfig;
 use crate::gateway::Gateway;
 use crate::kubernetes::api_server::ApiServer;
+use crate::kubernetes::store::Store;
 use crate::kubernetes::store::fake::FakeApiServer;
 use crate::routes::router;
 use crate::routes::tests::gateway::csr_key_id;
@@ -158,11 +159,10 @@ impl Process {
     fn start(cluster: ClusterName, link: FakeApiServer, clock: &Clock) -> Self {
         let config = Arc::new(ArcSwap::new(Arc::clone(&CONFIGS[cluster as usize])));
         let revocations = Arc::new(RevocationCache::new(Mode::BestEffort));
-        let store = Arc::new(link.store(&revocations, Arc::clone(clock)));
         let (app, _outbox) = App::new(
             config,
             revocations,
-            store,
+            &link.clients(clock),
             AUDIT_LOG.clone(),
             Arc::clone(clock),
         );
@@ -468,9 +468,11 @@ impl World {
             .state()
             .insert(&new.metadata.name, to_object(new, accounts));
         let unused_cache = Arc::new(RevocationCache::new(Mode::BestEffort));
-        let store = api_server.store(&unused_cache, Arc::clone(&self.clock));
+        let clients = api_server.clients(&self.clock);
+        let store = Store::new(&clients, &unused_cache, Arc::clone(&self.clock));
         let statuses = revocations.iter().map(async |revocation| {
             store
+                .statuses
                 .settled_status(&revocation.metadata.name)
                 .await
                 .unwrap()

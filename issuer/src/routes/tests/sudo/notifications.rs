@@ -110,7 +110,7 @@ async fn notifies_of_a_denial_that_is_stored_but_loses_its_response() {
 async fn equal_write_of_another_call_is_a_conflict() {
     let issuer = issuer();
     let id = alice_and_bob(&issuer).0.request_role("admin").await;
-    let requests = &issuer.app.store.sudo_requests;
+    let requests = &issuer.app.sudo_requests;
     let cluster = &issuer.app.config.load().cluster;
     let first = requests.get(&id, cluster).await.unwrap();
     let second = requests.get(&id, cluster).await.unwrap();

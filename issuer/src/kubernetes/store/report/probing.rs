@@ -8,8 +8,8 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 
-use super::revocation_object::RevocationObject;
-use super::{STATUS_QUEUE_SIZE, StatusQueue, Store};
+use super::{Queue, STATUS_QUEUE_SIZE, StatusReporter};
+use crate::kubernetes::store::revocation_object::RevocationObject;
 use crate::kubernetes::webhook_probe::{self, ProbeResult, REMEDY};
 use crate::sync::lock;
 
@@ -58,8 +58,8 @@ impl Probes {
     }
 }
 
-impl Store {
-    /// Passes each probe's result to `observer`. Call this before [`Store::watch_forever`].
+impl StatusReporter {
+    /// Passes each probe's result to `observer`. Call this before the store runs.
     pub(crate) fn enable_probes(&self, observer: impl Fn(&ProbeResult) + Send + Sync + 'static) {
         self.probes.observer.get_or_init(|| Box::new(observer));
     }
@@ -68,7 +68,7 @@ impl Store {
     pub(super) async fn probe_forever(
         &self,
         mut queue: mpsc::Receiver<(Instant, RevocationObject)>,
-        delayed: &StatusQueue,
+        delayed: &Queue,
     ) {
         let Some(observer) = self.probes.observer.get() else {
             return;
@@ -122,8 +122,9 @@ mod tests {
     use serde_json::json;
     use tokio::time::sleep;
 
-    use super::super::fake::FakeApiServer;
     use super::*;
+    use crate::kubernetes::store::Store;
+    use crate::kubernetes::store::fake::FakeApiServer;
 
     struct Fixture {
         api_server: FakeApiServer,
@@ -134,10 +135,10 @@ mod tests {
         fn start() -> Self {
             let api_server = FakeApiServer::default();
             let revocations = Arc::new(RevocationCache::new(Mode::BestEffort));
-            let clock = Arc::new(|| Timestamp::from_unix(1_790_000_000));
-            let store = Arc::new(api_server.store(&revocations, clock));
+            let clock: crate::clock::Clock = Arc::new(|| Timestamp::from_unix(1_790_000_000));
+            let store = Arc::new(Store::new(&api_server.clients(&clock), &revocations, clock));
 
-            store.enable_probes(|_| {});
+            store.statuses.enable_probes(|_| {});
             tokio::spawn(Arc::clone(&store).watch_forever());
             Self { api_server, store }
         }
@@ -159,7 +160,7 @@ mod tests {
         }
 
         async fn status(&self, name: &str) -> Status {
-            self.store.settled_status(name).await.unwrap()
+            self.store.statuses.settled_status(name).await.unwrap()
         }
     }
 
@@ -171,9 +172,9 @@ mod tests {
 
         fixture.close_port();
         // A blocked user's attempt to log in must not get the previous result written either.
-        fixture.store.mark_outdated(["second".to_owned()]);
+        fixture.store.statuses.mark_outdated(["second".to_owned()]);
         assert_eq!(fixture.revoke("second").await.reason(), NOT_ASKED);
-        assert_eq!(fixture.store.revocations.count(), 2);
+        assert_eq!(fixture.store.statuses.revocations.count(), 2);
 
         fixture.open_port();
         assert!(fixture.revoke("third").await.is_enforced());
@@ -214,7 +215,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn failed_review_confirms_nothing() {
         let fixture = Fixture::start();
-        fixture.store.mark_webhook_called();
+        fixture.store.statuses.mark_webhook_called();
         fixture
             .api_server
             .state()
@@ -233,7 +234,7 @@ mod tests {
             .insert("subjectaccessreviews", 403);
         assert_eq!(fixture.revoke("first").await.reason(), NOT_ASKED);
 
-        fixture.store.mark_webhook_called();
+        fixture.store.statuses.mark_webhook_called();
         let status = fixture.revoke("second").await;
         assert!(status.is_enforced());
         assert!(

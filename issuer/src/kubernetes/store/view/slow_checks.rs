@@ -13,13 +13,14 @@ use kube::api::ListParams;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::failure::{error_message, timed_out};
-use super::mirror::Snapshot;
-use super::progress::{Check, Reading};
-use super::report::{STATUS_QUEUE_SIZE, StatusQueue, queue_status};
-use super::resource::{ResourceClient, Source};
-use super::revocation_object::{RevocationObject, parse_version};
-use super::{SLOW_CALL_TIMEOUT, Store};
+use super::View;
+use crate::kubernetes::store::clients::SLOW_CALL_TIMEOUT;
+use crate::kubernetes::store::failure::{error_message, timed_out};
+use crate::kubernetes::store::mirror::Snapshot;
+use crate::kubernetes::store::progress::{Check, Reading};
+use crate::kubernetes::store::resource::{ResourceClient, Source};
+use crate::kubernetes::store::revocation_object::{RevocationObject, parse_version};
+use crate::kubernetes::store::status_queue::{STATUS_QUEUE_SIZE, StatusQueue};
 
 /// The minimum time between the starts of two checks of one kind.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -54,8 +55,9 @@ impl SlowChecks {
     }
 }
 
-impl Store {
-    pub(super) async fn run_slow_checks(&self, status_queue: &StatusQueue) {
+impl View {
+    /// Runs the checks that [`Self::follow_forever`] requests. Never returns.
+    pub(crate) async fn run_slow_checks(&self, status_queue: &StatusQueue) {
         let checks = &self.slow_checks;
         tokio::join!(
             run_on_request(
@@ -144,7 +146,7 @@ impl Store {
             let is_changed = parse_version(&revocation.version) > changed_after;
             let is_settled = revocation.status.is_enforced() && !is_changed;
             let has_room = outdated.len() < STATUS_QUEUE_SIZE;
-            if !is_settled && has_room && self.may_need_status(&revocation) {
+            if !is_settled && has_room && status_queue.wants(&revocation) {
                 outdated.push(revocation);
             }
         });
@@ -160,7 +162,7 @@ impl Store {
         // effect.
         for mut revocation in outdated {
             revocation.listed_at = Some(started_at);
-            queue_status(revocation, status_queue);
+            status_queue.push(revocation);
         }
         Ok(())
     }

@@ -19,14 +19,13 @@ use hyper_util::client::legacy::connect::capture_connection;
 use kube::api::{ListParams, WatchParams};
 use tokio::time::{Instant, sleep};
 
-use super::Store;
-use super::failure::{FailureLog, timed_out, user_message};
-use super::progress::Reading;
-use super::report::{StatusQueue, queue_status};
-use super::resource::{Source, WatchChange};
-use super::revocation_object::{RevocationObject, parse_version};
+use super::View;
 use crate::kubernetes::api_server;
-use crate::sync::lock;
+use crate::kubernetes::store::failure::{FailureLog, timed_out, user_message};
+use crate::kubernetes::store::progress::Reading;
+use crate::kubernetes::store::resource::{Source, WatchChange};
+use crate::kubernetes::store::revocation_object::{RevocationObject, parse_version};
+use crate::kubernetes::store::status_queue::StatusQueue;
 
 /// The server-side timeout of each watch, in seconds.
 const WATCH_TIMEOUT: u32 = 2;
@@ -49,7 +48,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The retry delay if there are more than [`LARGE_LIST`] revocations, which are expensive for the
 /// API server to list.
 const LONG_RETRY_INTERVAL: Duration = Duration::from_secs(4);
-pub(super) const LARGE_LIST: usize = 2000;
+pub(crate) const LARGE_LIST: usize = 2000;
 
 /// State that persists across reconnects to the API server.
 struct RetryState {
@@ -57,8 +56,9 @@ struct RetryState {
     delay: Duration,
 }
 
-impl Store {
-    pub(super) async fn follow_forever(&self, status_queue: &StatusQueue) {
+impl View {
+    /// Lists the revocations, and then watches them. Never returns.
+    pub(crate) async fn follow_forever(&self, status_queue: &StatusQueue) {
         let mut retry = RetryState {
             log: FailureLog::default(),
             delay: RETRY_INTERVAL,
@@ -97,7 +97,7 @@ impl Store {
         }
     }
 
-    pub(super) async fn relist(&self, status_queue: &StatusQueue) -> kube::Result<()> {
+    pub(crate) async fn relist(&self, status_queue: &StatusQueue) -> kube::Result<()> {
         let check = self.mirror.start_check();
         let parameters = ListParams::default();
         self.list(&self.quick, parameters, check, 0, status_queue)
@@ -108,11 +108,9 @@ impl Store {
         self.revocations.mark_disconnected(user_message(error));
         retry.log.record(error);
         // The idle connections may lead to the same failed API server.
-        self.connections.reconnect();
+        self.clients.connections.reconnect();
 
-        // Add jitter, because all replicas lose the API server at the same time.
-        let jitter = lock(&self.jitter).next_f64().midpoint(1.0);
-        sleep(retry.delay.mul_f64(jitter)).await;
+        sleep(self.clients.with_jitter(retry.delay)).await;
     }
 
     /// Returns `Ok` if etcd's version has gone backwards. The watch would then miss all events
@@ -159,7 +157,7 @@ impl Store {
                     retry.log.record(&error);
                     // A read that reached no server says nothing about the watch's connection.
                     if !api_server::was_not_sent(&error) {
-                        self.connections.reconnect();
+                        self.clients.connections.reconnect();
                     }
                 }
             }
@@ -178,7 +176,7 @@ impl Store {
                 WatchChange::Applied(object) => {
                     let revocation = RevocationObject::new(object);
                     if self.mirror.apply_event(check, &revocation, false) {
-                        queue_status(revocation, status_queue);
+                        status_queue.push(revocation);
                     }
                 }
                 WatchChange::Deleted(object) => {
@@ -218,7 +216,7 @@ impl Store {
     /// The timeout alone does not show that, because a busy replica starts it late and can find the
     /// response first. So the whole time is measured. That includes connecting, and if the
     /// connection was slow to open, a second read finds it ready.
-    pub(super) async fn quick_read(&self) -> kube::Result<u64> {
+    pub(crate) async fn quick_read(&self) -> kube::Result<u64> {
         for _ in 0..2 {
             let started_at = Instant::now();
             let version = self.read_version(Source::Etcd).await?;
