@@ -19,7 +19,8 @@ use gatepass_issuer::app::App;
 use gatepass_issuer::cli::{Cli, Command};
 use gatepass_issuer::config::active::ActiveConfig;
 use gatepass_issuer::config::{RuntimeConfig, Webhooks};
-use gatepass_issuer::kubernetes::store::{self, Clients};
+use gatepass_issuer::kubernetes::clients::Clients;
+use gatepass_issuer::kubernetes::kubeconfig::client_config;
 use gatepass_issuer::oidc::jwks::JwksSources;
 use gatepass_issuer::routes::webhooks_router;
 use gatepass_issuer::server::{self, Limits, ListenerRole};
@@ -187,7 +188,7 @@ async fn build_issuer(dir: &std::path::Path) -> (App, Webhooks, Arc<Client>) {
     }"#;
     std::fs::write(&kubeconfig, anonymous_kubeconfig).expect("the directory is writable");
     let revocations = Arc::new(RevocationCache::new(Mode::BestEffort));
-    let client_config = store::client_config(Some(&kubeconfig))
+    let client_config = client_config(Some(&kubeconfig))
         .await
         .expect("a kubeconfig");
     let clients = Clients::new(client_config).expect("a kubeconfig");

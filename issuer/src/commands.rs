@@ -40,7 +40,7 @@ use crate::config::authenticators::email_scope_warnings;
 use crate::config::kubeconfig::{ca_hash, render_kubeconfig, setup_line};
 use crate::config::{ConfigError, Configuration, InvalidSetting, RuntimeConfig};
 use crate::key_rotation::RotationError;
-use crate::kubernetes::store::ConnectError;
+use crate::kubernetes::kubeconfig::ConnectError;
 use crate::oidc::jwks::{JwksSources, TlsSetupError};
 use crate::telemetry;
 

@@ -31,8 +31,8 @@ use crate::ca::keys::{GenerateError, generate_key_set};
 use crate::clock::Clock;
 use crate::config::active::SharedConfig;
 use crate::config::sections::key_rotation::{LoadedKeys, Unsupported};
+use crate::kubernetes::failure::error_message;
 use crate::kubernetes::in_cluster;
-use crate::kubernetes::store::error_message;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);

@@ -1,15 +1,25 @@
 //! Access to the Kubernetes API.
 //!
 //! - `api_server` manages the connections that the gateway and the issuer's own clients use.
+//! - [`clients`], `resource`, `object`, `lookup`, `hedge` and `failure` read and write objects of
+//!   any kind.
+//! - `claim` lets one replica report a break-glass certificate.
 //! - `in_cluster` builds the client for the issuer's own namespace.
-//! - `kubeconfig` reads kubeconfig files.
-//! - `lookup` reads an object that may not exist.
-//! - [`store`] reads, watches and writes the custom resources `Revocation` and `SudoRequest`.
+//! - [`kubeconfig`] reads kubeconfig files.
+//! - `sudo_requests` stores `SudoRequest` objects.
 //! - `webhook_probe` tests whether the API server calls the authorization webhook.
 
 pub(crate) mod api_server;
+pub(crate) mod claim;
+pub mod clients;
+pub(crate) mod failure;
+#[cfg(test)]
+pub(crate) mod fake;
+pub(crate) mod hedge;
 pub(crate) mod in_cluster;
-pub(crate) mod kubeconfig;
+pub mod kubeconfig;
 pub(crate) mod lookup;
-pub mod store;
+pub(crate) mod object;
+pub(crate) mod resource;
+pub(crate) mod sudo_requests;
 pub(crate) mod webhook_probe;

@@ -16,6 +16,8 @@
 //! | [`key_rotation`] | rotates the keys in the chart's Secret |
 //! | [`config`] | `issuer.yaml`, the objects built from it, and reloading |
 //! | [`ca`] | signers, key generation and pod certificates |
+//! | [`store`] | runs the view of revocations, writes their status and deletes expired objects |
+//! | [`revocations`] | the view and the writer of revocations |
 //! | [`kubernetes`], [`oidc`] | clients for the API server and for identity providers |
 //! | [`server`] | listeners, TLS, connection limits and graceful shutdown |
 //! | `memory` | chooses what to shed near the memory limit |
@@ -40,8 +42,10 @@ pub mod kubernetes;
 mod memory;
 pub mod notifications;
 pub mod oidc;
+pub mod revocations;
 pub mod routes;
 pub mod server;
+pub mod store;
 mod sync;
 pub mod telemetry;
 pub mod workers;

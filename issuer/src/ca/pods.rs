@@ -25,7 +25,8 @@ use tower::BoxError;
 use x509_parser::prelude::{FromDer as _, X509CertificationRequest};
 
 use crate::clock::Clock;
-use crate::kubernetes::store::{Object, ResourceClient, WatchChange};
+use crate::kubernetes::object::Object;
+use crate::kubernetes::resource::{ResourceClient, WatchChange};
 use crate::telemetry::audit::{AuditLog, Event, Record};
 
 const GROUP: &str = "certificates.k8s.io";

@@ -20,8 +20,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::pki;
+use crate::kubernetes::failure::error_message;
 use crate::kubernetes::in_cluster;
-use crate::kubernetes::store::error_message;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 const DATA_KEY: &str = "ca.crt";
@@ -139,7 +139,7 @@ mod tests {
     use tempfile::NamedTempFile;
 
     use super::*;
-    use crate::kubernetes::store::fake::FakeApiServer;
+    use crate::kubernetes::fake::FakeApiServer;
 
     /// The fake API server stores objects by name alone, so Secrets and ConfigMaps each need their
     /// own server.

@@ -38,7 +38,10 @@ use crate::config::sections::recording::Recording;
 use crate::config::{Configuration, RuntimeConfig};
 use crate::https::{self, root_cause};
 use crate::kubernetes::api_server::ApiServer;
-use crate::kubernetes::store::{self, Clients, ConnectError, SudoRequests, View};
+use crate::kubernetes::clients::Clients;
+use crate::kubernetes::kubeconfig::{ConnectError, client_config};
+use crate::kubernetes::sudo_requests::SudoRequests;
+use crate::revocations::View;
 
 const LABEL_WIDTH: usize = 9;
 
@@ -247,7 +250,7 @@ async fn is_allowed(client: &kube::Client, [verb, group, resource, name]: [&str;
 }
 
 async fn connect(configuration: &Configuration) -> Result<ApiServer, ConnectError> {
-    let mut config = store::client_config(kubeconfig_path(configuration)).await?;
+    let mut config = client_config(kubeconfig_path(configuration)).await?;
     config.read_timeout = config.connect_timeout;
     Ok(ApiServer::new(&config)?)
 }
@@ -263,7 +266,7 @@ async fn check_store(
     clock: Clock,
 ) -> Vec<CheckResult> {
     let clients = async {
-        let config = store::client_config(kubeconfig_path(configuration)).await?;
+        let config = client_config(kubeconfig_path(configuration)).await?;
         Clients::new(config).map_err(ConnectError::from)
     };
     let clients = match clients.await {

@@ -33,7 +33,8 @@ use crate::config::{Configuration, RuntimeConfig};
 use crate::gateway::Gateway;
 use crate::key_rotation::Installation;
 use crate::kubernetes::api_server;
-use crate::kubernetes::store::{self, Clients, ConnectError};
+use crate::kubernetes::clients::Clients;
+use crate::kubernetes::kubeconfig::{ConnectError, client_config};
 use crate::memory;
 use crate::oidc::jwks::JwksSources;
 use crate::routes::{self, Health};
@@ -133,8 +134,7 @@ impl Replica {
         let listeners = Listeners::bind(&configuration).await?;
 
         let kubeconfig = configuration.revocation.kubeconfig.as_ref();
-        let client_config =
-            store::client_config(kubeconfig.map(|file| file.path.as_path())).await?;
+        let client_config = client_config(kubeconfig.map(|file| file.path.as_path())).await?;
         let revocations = Arc::new(RevocationCache::new(config.mode));
         let clients = Clients::new(client_config.clone()).map_err(ConnectError::from)?;
         if let Some(ca) = config.pod_ca.take() {

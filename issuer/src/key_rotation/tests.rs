@@ -9,7 +9,7 @@ use super::*;
 use crate::ca::keys::secret::dropped::DroppedKeys;
 use crate::ca::keys::secret::entries::fingerprints;
 use crate::config::{Configuration, RuntimeConfig};
-use crate::kubernetes::store::fake::FakeApiServer;
+use crate::kubernetes::fake::FakeApiServer;
 use crate::routes::tests::{NOW, TestIssuer};
 
 const DAY: i64 = 24 * 3600;

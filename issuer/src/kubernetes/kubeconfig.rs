@@ -1,12 +1,41 @@
-//! Reads a kubeconfig file. `Kubeconfig::read_from` has no size limit, and accepts fewer encodings.
+//! Reads a kubeconfig file, and loads the client configuration for the API server.
 
 use std::path::Path;
 
 use data_encoding::BASE64_MIME;
 use gatepass_text::Reader;
+use kube::Config;
 use kube::config::{Kubeconfig, KubeconfigError};
 
-/// As in kubectl, paths in the file are relative to its directory.
+use super::api_server;
+
+/// Errors from creating the API server client.
+#[derive(Debug, thiserror::Error)]
+pub enum ConnectError {
+    #[error(
+        "no pod service account was found: {0}. An issuer outside the cluster needs \
+         `revocation.kubeconfig`. To create one, run `gatepass-issuer init --dir NEW_DIR \
+         --kubeconfig ADMIN_KUBECONFIG` and use NEW_DIR/issuer.kubeconfig"
+    )]
+    InCluster(#[from] kube::config::InClusterError),
+    #[error("the kubeconfig cannot be used: {0}")]
+    Kubeconfig(#[from] kube::config::KubeconfigError),
+    /// Certificates or keys cannot be used.
+    #[error("cannot set up the connection to the API server: {0}")]
+    Client(#[from] kube::Error),
+}
+
+/// Loads the client configuration from the kubeconfig, or from the pod's service account if there
+/// is none.
+pub async fn client_config(kubeconfig: Option<&Path>) -> Result<Config, ConnectError> {
+    match kubeconfig {
+        Some(path) => Ok(api_server::config_from_kubeconfig(read(path)?).await?),
+        None => Ok(Config::incluster()?),
+    }
+}
+
+/// As in kubectl, paths in the file are relative to its directory. `Kubeconfig::read_from` has no
+/// size limit, and accepts fewer encodings.
 pub(crate) fn read(path: &Path) -> Result<Kubeconfig, KubeconfigError> {
     let text = Reader::LARGE
         .read(path)

@@ -199,7 +199,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::kubernetes::store::fake::FakeApiServer;
+    use crate::kubernetes::fake::FakeApiServer;
 
     /// Sends each new connection to the next server.
     struct RoundRobin(Vec<Client>, AtomicUsize);

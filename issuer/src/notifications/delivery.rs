@@ -17,7 +17,7 @@ use super::message::{Message, MessageKind};
 use super::webhook::{self, SendFailure};
 use crate::clock::Clock;
 use crate::config::active::SharedConfig;
-use crate::kubernetes::store::{Claim, Claims};
+use crate::kubernetes::claim::{Claim, Claims};
 use crate::telemetry::metrics::{Metrics, NotificationOutcome};
 
 /// The pause after each attempt. Slack allows one message a second. Teams allows four, but only 60

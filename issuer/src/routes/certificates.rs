@@ -18,7 +18,7 @@ use super::request_context::RequestContext;
 use super::sudo::Deadline;
 use crate::app::App;
 use crate::ca::signer::SignedCertificate;
-use crate::kubernetes::store::Sighting;
+use crate::store::Sighting;
 use crate::telemetry::audit::{Audited, CertificateDetails, Event, Record, Unavailable};
 
 /// `POST /v1/certificates`.

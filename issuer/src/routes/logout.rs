@@ -18,7 +18,7 @@ use tokio::time::sleep;
 use super::problem::Problem;
 use super::request_context::RequestContext;
 use crate::app::App;
-use crate::kubernetes::store::Writer;
+use crate::revocations::Writer;
 use crate::telemetry::audit::{Event, Record, RefusalDetails};
 
 /// The timeout for writing a logout's revocation, including the wait for the user's other logouts.

@@ -16,8 +16,8 @@ use super::body;
 use super::problem::{Problem, RequestId};
 use crate::app::App;
 use crate::config::active::ActiveConfig;
-use crate::kubernetes::store::Sighting;
 use crate::server::{Connection, RemoteAddr};
+use crate::store::Sighting;
 use crate::telemetry::audit::{Event, Record, RefusalDetails};
 
 pub(super) struct RequestContext {

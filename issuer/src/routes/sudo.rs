@@ -21,7 +21,8 @@ use tokio::time::{Instant, timeout_at};
 use super::problem::Problem;
 use super::request_context::RequestContext;
 use crate::app::App;
-use crate::kubernetes::store::{MAX_WRITE_ATTEMPTS, StoredRequest, WriteOutcome};
+use crate::kubernetes::clients::MAX_WRITE_ATTEMPTS;
+use crate::kubernetes::sudo_requests::{StoredRequest, WriteOutcome};
 use crate::telemetry::audit::Event;
 
 /// Maximum number of requests in a list response.

@@ -40,7 +40,7 @@ use crate::cli::{Cli, Command};
 use crate::clock::Clock;
 use crate::config::active::ActiveConfig;
 use crate::config::{Configuration, LoadedKeys, RuntimeConfig};
-use crate::kubernetes::store::fake::FakeApiServer;
+use crate::kubernetes::fake::FakeApiServer;
 use crate::notifications::Outbox;
 use crate::oidc::jwks::JwksSources;
 use crate::telemetry::audit::{AuditLog, Sink};

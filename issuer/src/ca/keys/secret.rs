@@ -31,8 +31,8 @@ use tokio::time::{Instant, sleep};
 
 use super::GenerateError;
 use crate::clock::Clock;
+use crate::kubernetes::failure::error_message;
 use crate::kubernetes::in_cluster;
-use crate::kubernetes::store::error_message;
 use crate::sync::lock;
 
 /// The directory in the pod that the Secret is copied to.

@@ -19,7 +19,7 @@ use super::kubeconfig_path;
 use crate::config::Configuration;
 use crate::https::{self, root_cause};
 use crate::kubernetes::api_server::{self, Connections as _, Endpoint, sample};
-use crate::kubernetes::store::{self, ConnectError};
+use crate::kubernetes::kubeconfig::{ConnectError, client_config};
 use crate::kubernetes::webhook_probe::{self, ProbeFailure, ProbeResult, REMEDY};
 
 /// In the subject of a kit's CA, this precedes the cluster's name and the kit's ID.
@@ -39,7 +39,7 @@ pub(super) async fn check(configuration: &Configuration, cluster: &Cluster) -> V
 }
 
 async fn check_webhook(configuration: &Configuration) -> Result<CheckResult, ConnectError> {
-    let config = store::client_config(kubeconfig_path(configuration)).await?;
+    let config = client_config(kubeconfig_path(configuration)).await?;
     let endpoint = Endpoint::new(&config)?;
     let client = endpoint.client();
 

@@ -7,7 +7,7 @@ use gatepass_core::cluster::Cluster;
 use super::{CheckResult, connect};
 use crate::commands::impersonation_probe::{Probe, mapped_extra_keys};
 use crate::config::Configuration;
-use crate::kubernetes::store::error_message;
+use crate::kubernetes::failure::error_message;
 
 /// Returns one result per key. Returns no results if impersonation fails even without these
 /// keys, because the gateway check reports that failure.

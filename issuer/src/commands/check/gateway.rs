@@ -6,7 +6,7 @@ use crate::commands::impersonation_probe::arrival::{self, Arrival, REMEDY};
 use crate::commands::impersonation_probe::{NAME, Probe, is_limited_to_other_names};
 use crate::config::Configuration;
 use crate::kubernetes::api_server::{self, ApiServer};
-use crate::kubernetes::store::error_message;
+use crate::kubernetes::failure::error_message;
 
 pub(super) async fn check(configuration: &Configuration) -> Vec<CheckResult> {
     match connect(configuration).await {

@@ -14,7 +14,7 @@ use crate::config::expiry::{self, Expiry};
 use crate::config::key_loader::ConfiguredLoader;
 use crate::config::{Configuration, RuntimeConfig};
 use crate::key_rotation::Installation;
-use crate::kubernetes::store::error_message;
+use crate::kubernetes::failure::error_message;
 
 /// A little under a year, so that a CA for one year passes.
 const MIN_PINNED_CA_DAYS: u64 = 360;

@@ -12,7 +12,7 @@ use super::{CheckResult, connect};
 use crate::ca::pki::public_keys;
 use crate::commands::impersonation_probe;
 use crate::config::Configuration;
-use crate::kubernetes::store;
+use crate::kubernetes::failure::error_message;
 
 /// One line for each kit.
 pub(super) fn check(cluster: &Cluster) -> Vec<CheckResult> {
@@ -76,7 +76,7 @@ async fn rules_of(
     let member = impersonation_probe::client(&api_server, group, &[])?;
 
     let rules = impersonation_probe::rules(member).await;
-    Ok(rules.map_err(|error| store::error_message(&error))?)
+    Ok(rules.map_err(|error| error_message(&error))?)
 }
 
 fn check_kit(kit: &Kit, url: &str, serving_keys: &[Vec<u8>]) -> CheckResult {

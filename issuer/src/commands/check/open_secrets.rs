@@ -8,7 +8,7 @@ use super::{connect, kubeconfig_path};
 use crate::commands::impersonation_probe::NAME;
 use crate::commands::init;
 use crate::config::Configuration;
-use crate::kubernetes::store::error_message;
+use crate::kubernetes::failure::error_message;
 
 /// Each of these verbs returns a Secret's data.
 const READ_VERBS: [&str; 3] = ["get", "list", "watch"];
@@ -78,7 +78,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::kubernetes::store::fake::FakeApiServer;
+    use crate::kubernetes::fake::FakeApiServer;
 
     #[tokio::test]
     async fn warns_unless_the_api_server_denies_the_reads() {

@@ -4,7 +4,7 @@ use gatepass_terminal::{Screen, Tone};
 
 use super::{CheckResult, LABEL_WIDTH, kubeconfig_path};
 use crate::config::Configuration;
-use crate::kubernetes::store;
+use crate::kubernetes::kubeconfig::client_config;
 
 /// Colors the verdict, and wraps the message beside it. A failure stays on one line, because it may
 /// end with a command to copy.
@@ -23,7 +23,7 @@ pub(crate) fn format(result: &CheckResult, screen: Screen) -> String {
 /// Names the API server in the notice of a wait.
 pub(super) async fn describe_api_server(configuration: &Configuration) -> String {
     if Screen::stderr().is_some()
-        && let Ok(config) = store::client_config(kubeconfig_path(configuration)).await
+        && let Ok(config) = client_config(kubeconfig_path(configuration)).await
     {
         return format!("the API server {}", config.cluster_url);
     }

@@ -26,8 +26,10 @@ use crate::ca::keys::OutputFile;
 use crate::ca::pki;
 use crate::cli::InitArgs;
 use crate::https::error_chain;
+use crate::kubernetes::failure::error_message;
 use crate::kubernetes::lookup::get_if_exists;
-use crate::kubernetes::{api_server, kubeconfig, store};
+use crate::kubernetes::resource::ResourceClient;
+use crate::kubernetes::{api_server, kubeconfig};
 
 const REVOCATION_CRD: &str = include_str!("../../../../deploy/chart/crds/revocations.yaml");
 const SUDO_REQUEST_CRD: &str = include_str!("../../../../deploy/chart/crds/sudorequests.yaml");
@@ -72,7 +74,7 @@ pub enum ClusterError {
     )]
     V1Certificate(PathBuf),
     /// The API server rejected a request, for example because the administrator lacks a permission.
-    #[error("failed to prepare the cluster: {}", store::error_message(.0))]
+    #[error("failed to prepare the cluster: {}", error_message(.0))]
     Api(#[from] kube::Error),
     #[error("the API server does not serve the Revocation CRD yet: try again later")]
     CrdNotServed,
@@ -329,7 +331,7 @@ async fn server_side_apply(client: &Client, object: Value) -> Result<(), kube::E
 
 /// Waits for the CRD, which the API server starts serving shortly after it is created.
 async fn wait_for_crd(client: &Client) -> Result<(), ClusterError> {
-    let revocations = store::ResourceClient::gatepass(client.clone(), KIND).api;
+    let revocations = ResourceClient::gatepass(client.clone(), KIND).api;
     let poll = async {
         loop {
             match revocations.list(&ListParams::default().limit(1)).await {

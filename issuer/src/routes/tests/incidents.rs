@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::logout::{log_out, logout_request, session_id};
 use super::*;
 use crate::detached::MAX_DETACHED_TASKS;
-use crate::kubernetes::store::fake::{Incident, NewConnections};
+use crate::kubernetes::fake::{Incident, NewConnections};
 use crate::server::{Connection, ConnectionHandle};
 use crate::telemetry::log::capture::CapturedLog;
 

@@ -5,7 +5,7 @@ use gatepass_core::flows::logout::{MAX_REVOKED_SESSIONS, MAX_REVOKED_TOKENS};
 use gatepass_core::token::ids::{base32, subject_id};
 
 use super::*;
-use crate::kubernetes::store::Store;
+use crate::store::Store;
 
 const PATH: &str = "/v1/logout";
 

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 use super::entries::Entries;
 use super::replace;
-use crate::kubernetes::store::error_message;
+use crate::kubernetes::failure::error_message;
 
 /// Holds the UID of the keys' Secret that the set was saved for.
 const SOURCE_ANNOTATION: &str = "gatepass.dev/source-uid";

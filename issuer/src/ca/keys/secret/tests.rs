@@ -19,7 +19,7 @@ use crate::ca::keys::generate_key_set;
 use crate::ca::pki;
 use crate::ca::signer::Signer;
 use crate::config::key_loader::ConfiguredLoader;
-use crate::kubernetes::store::fake::{FakeApiServer, FakeState};
+use crate::kubernetes::fake::{FakeApiServer, FakeState};
 
 const NOW: Timestamp = Timestamp::from_unix(1_790_000_040);
 const RECORD: &str = "keys-dropped";

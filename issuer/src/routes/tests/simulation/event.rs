@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-pub(super) use crate::kubernetes::store::fake::Incident;
+pub(super) use crate::kubernetes::fake::Incident;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum User {

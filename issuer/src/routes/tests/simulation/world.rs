@@ -36,14 +36,14 @@ use crate::clock::Clock;
 use crate::config::active::ActiveConfig;
 use crate::gateway::Gateway;
 use crate::kubernetes::api_server::ApiServer;
-use crate::kubernetes::store::Store;
-use crate::kubernetes::store::fake::FakeApiServer;
+use crate::kubernetes::fake::FakeApiServer;
 use crate::routes::router;
 use crate::routes::tests::gateway::csr_key_id;
 use crate::routes::tests::{
     CLIENT, CSR, IDP, NOW, OTHER_IDP, TestIssuer, URL, with_second_provider,
 };
 use crate::server::{ClientCertificate, Connection, ConnectionHandle, RemoteAddr};
+use crate::store::Store;
 use crate::telemetry::audit::{AuditLog, Sink};
 
 /// How long replicas need to confirm their revocations after the clock has jumped, in seconds.

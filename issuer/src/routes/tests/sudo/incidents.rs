@@ -3,7 +3,7 @@
 use tokio::time::timeout;
 
 use super::*;
-use crate::kubernetes::store::fake::NewConnections;
+use crate::kubernetes::fake::NewConnections;
 use crate::routes::tests::incidents::HANGS;
 
 /// Makes a call with the plugin's timeout, and returns the reason for its failure.

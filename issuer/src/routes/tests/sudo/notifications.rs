@@ -1,8 +1,8 @@
 //! The notifications that are queued when a sudo request changes.
 
 use super::*;
-use crate::kubernetes::store::WriteOutcome;
-use crate::kubernetes::store::fake::NewConnections;
+use crate::kubernetes::fake::NewConnections;
+use crate::kubernetes::sudo_requests::WriteOutcome;
 
 fn notifying_issuer() -> TestIssuer {
     TestIssuer::configured(|yaml| {

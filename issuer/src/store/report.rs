@@ -1,0 +1,359 @@
+//! Records what this replica sees, and writes it to the status of revocations. The watch never
+//! waits for these writes.
+
+mod probing;
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use gatepass_api::revocation::status::{ACCEPTED, Status};
+use gatepass_api::revocation::verdict::{CONFIRMATION_TIMEOUT, SETTLE_TIME};
+use gatepass_api::revocation::{CHECKED, KIND};
+use gatepass_core::cluster::Cluster;
+use gatepass_core::flows::credential::{GatewayCredential, Origin};
+use gatepass_core::policy::revocation::RevocationCache;
+use kube::api::{Patch, PatchParams};
+use kube::core::response::reason::{CONFLICT, NOT_FOUND};
+use probing::Probes;
+use serde_json::Value;
+use tokio::sync::{Notify, mpsc};
+use tokio::task::yield_now;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::lookalikes::Candidates;
+use super::seen::{Seen, Sighting};
+use super::status::{ReplicaView, StatusUpdate};
+use super::superseded::SupersededVersions;
+use crate::clock::Clock;
+use crate::kubernetes::api_server::Connections;
+use crate::kubernetes::clients::Clients;
+use crate::kubernetes::failure::error_message;
+use crate::kubernetes::lookup::get_if_exists;
+use crate::kubernetes::resource::ResourceClient;
+use crate::revocations::{RevocationObject, STATUS_QUEUE_SIZE};
+use crate::sync::lock;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Revocations that wait for a probe or for their delay, each with a time.
+type Queue = mpsc::Sender<(Instant, RevocationObject)>;
+
+/// Writes the status of revocations, from what this replica has seen.
+pub(crate) struct StatusReporter {
+    connections: Arc<dyn Connections>,
+    /// The client for `Revocation` objects that waits for a slow etcd.
+    resource: ResourceClient,
+    /// The same with a short timeout, on the watch's connections.
+    quick: ResourceClient,
+    revocations: Arc<RevocationCache>,
+    clock: Clock,
+    probes: Probes,
+    seen: Mutex<Seen>,
+    is_enforcing: AtomicBool,
+    is_direct: AtomicBool,
+    /// The names of unchanged revocations about which this replica has learned something.
+    outdated: Mutex<BTreeSet<String>>,
+    has_outdated: Notify,
+    superseded: SupersededVersions,
+    is_error_logged: AtomicBool,
+}
+
+impl StatusReporter {
+    pub(super) fn new(clients: &Clients, revocations: Arc<RevocationCache>, clock: Clock) -> Self {
+        Self {
+            connections: Arc::clone(&clients.connections),
+            resource: ResourceClient::gatepass(clients.slow.clone(), KIND),
+            quick: ResourceClient::gatepass(clients.quick.clone(), KIND),
+            revocations,
+            probes: Probes::default(),
+            seen: Mutex::new(Seen::new(clock())),
+            clock,
+            is_enforcing: AtomicBool::new(false),
+            is_direct: AtomicBool::new(false),
+            outdated: Mutex::default(),
+            has_outdated: Notify::new(),
+            superseded: SupersededVersions::default(),
+            is_error_logged: AtomicBool::new(false),
+        }
+    }
+
+    fn seen(&self) -> MutexGuard<'_, Seen> {
+        lock(&self.seen)
+    }
+
+    /// Forgets users who were not seen for a week.
+    pub(super) fn forget_old_users(&self) {
+        self.seen().forget_old((self.clock)());
+    }
+
+    /// Records that revocations are enforced, either through the authorization webhook or by the
+    /// gateway.
+    pub(crate) fn mark_enforced(&self) {
+        self.is_enforcing.store(true, Ordering::Relaxed);
+    }
+
+    /// Records that an API server enforces revocations through the authorization webhook.
+    pub(crate) fn mark_webhook_called(&self) {
+        self.is_direct.store(true, Ordering::Relaxed);
+        self.mark_enforced();
+    }
+
+    /// Remembers a user. If their username is blocked, the block is extended to their account.
+    fn record_user(&self, sighting: &Sighting<'_>, cluster: &Cluster) {
+        let is_new = {
+            let mut seen = self.seen();
+            seen.providers = cluster.providers().map(str::to_owned).collect();
+            seen.add(sighting, cluster.prefixes())
+        };
+
+        if is_new {
+            self.mark_outdated(self.blocks_of(sighting.username));
+        }
+    }
+
+    /// Has the status of these revocations checked again.
+    fn mark_outdated(&self, names: impl IntoIterator<Item = String>) {
+        for name in names {
+            lock(&self.outdated).insert(name);
+            self.has_outdated.notify_one();
+        }
+    }
+
+    /// Remembers the user of a login that a revocation refused. Only a blocked username is
+    /// recorded. Otherwise, an attempt under a new name would make the account a bystander to the
+    /// next block on its old name.
+    pub(crate) fn record_refused_user(&self, sighting: &Sighting<'_>, cluster: &Cluster) {
+        if !self.blocks_of(sighting.username).is_empty() {
+            self.record_user(sighting, cluster);
+        }
+    }
+
+    /// Remembers a certificate that this replica has issued, and its user.
+    pub(crate) fn record_issuance(
+        &self,
+        credential_id: &str,
+        sighting: &Sighting<'_>,
+        cluster: &Cluster,
+    ) {
+        self.seen().add_id(credential_id);
+        self.record_user(sighting, cluster);
+    }
+
+    /// Remembers a credential that was presented to the gateway, and its user. Another replica may
+    /// have issued it, or this one before a restart.
+    pub(crate) fn record_credential(&self, credential: &GatewayCredential, cluster: &Cluster) {
+        let is_new = self.seen().add_id(&credential.credential_id);
+        let login = match &credential.origin {
+            Origin::Login(login) => login,
+            // Revoking a name has no effect on break-glass.
+            Origin::Emergency(_) => return,
+        };
+
+        let sighting = Sighting {
+            provider: &login.provider,
+            username: &credential.identity.username,
+            uid: &credential.identity.uid,
+            groups: &credential.identity.groups,
+            is_workload: login.is_workload,
+            session: &login.session,
+            login_time: login.login_time,
+            issued_at: login.issued.unwrap_or(login.login_time),
+            claims_time: login
+                .claims_time
+                .or(login.issued)
+                .unwrap_or(login.login_time),
+        };
+        if is_new {
+            self.record_user(&sighting, cluster);
+        }
+    }
+
+    fn blocks_of(&self, username: &str) -> Vec<String> {
+        let now = (self.clock)();
+        self.revocations
+            .inspect(|view| view.blocks_of(username, now).map(str::to_owned).collect())
+    }
+
+    /// Waits until the replicas have written a new revocation's status, and returns it. The status
+    /// is empty if none wrote it in time.
+    pub(crate) async fn settled_status(&self, name: &str) -> Result<Status, String> {
+        let read = async || {
+            let object = self.resource.api.get(name).await;
+            let object = object.map_err(|error| error_message(&error))?;
+            Ok::<_, String>(RevocationObject::new(object).status)
+        };
+
+        let deadline = Instant::now() + CONFIRMATION_TIMEOUT;
+        while read().await?.condition(ACCEPTED).is_none() && Instant::now() < deadline {
+            sleep(POLL_INTERVAL).await;
+        }
+
+        sleep(SETTLE_TIME).await;
+        read().await
+    }
+
+    /// Whether to check the status of a revocation from a list.
+    pub(super) fn may_need_status(&self, object: &RevocationObject) -> bool {
+        let Ok(revocation) = object.validate() else {
+            return true;
+        };
+        if !object.status.is_enforced() {
+            return true;
+        }
+
+        let is_final = object.status.reason() == CHECKED && !revocation.follows_accounts();
+        if is_final {
+            return false;
+        }
+
+        self.seen().contains(&revocation.spec().target)
+    }
+
+    /// Updates the status of each queued revocation, and of each that is marked as outdated.
+    pub(super) async fn write_statuses(
+        &self,
+        mut queue: mpsc::Receiver<(Instant, RevocationObject)>,
+    ) {
+        // Delayed updates have their own queue, so that they do not hold up an update that a client
+        // is waiting for.
+        let (delayed_sender, mut delayed) = mpsc::channel(STATUS_QUEUE_SIZE);
+        let (probe_sender, awaiting_probe) = mpsc::channel(STATUS_QUEUE_SIZE);
+
+        let write_prompt = async {
+            while let Some((read_at, object)) = queue.recv().await {
+                if self.probes.are_needed_for(&object) {
+                    let _full = probe_sender.try_send((read_at, object));
+                } else {
+                    self.write_or_delay(read_at, object, &delayed_sender).await;
+                }
+            }
+        };
+        let write_delayed = async {
+            while let Some((due_at, object)) = delayed.recv().await {
+                sleep_until(due_at).await;
+                self.write_status(&object).await;
+            }
+        };
+
+        tokio::join!(
+            write_prompt,
+            write_delayed,
+            self.probe_forever(awaiting_probe, &delayed_sender),
+            self.write_outdated(&probe_sender)
+        );
+    }
+
+    async fn write_or_delay(&self, read_at: Instant, object: RevocationObject, delayed: &Queue) {
+        match self.status_update(&object).await {
+            Some(update) if update.delay.is_zero() => {
+                self.patch_status(&object, update.patch).await
+            }
+            Some(update) => drop(delayed.try_send((read_at + update.delay, object))),
+            None => {}
+        }
+    }
+
+    async fn write_outdated(&self, awaiting_probe: &Queue) {
+        loop {
+            self.has_outdated.notified().await;
+            let names = std::mem::take(&mut *lock(&self.outdated));
+
+            for name in names {
+                let response = get_if_exists(&self.resource.api, &name).await;
+                match response.map(|object| object.map(RevocationObject::new)) {
+                    Ok(Some(object)) if self.probes.are_needed_for(&object) => {
+                        let _full = awaiting_probe.try_send((Instant::now(), object));
+                    }
+                    Ok(Some(object)) => self.write_status(&object).await,
+                    Ok(None) => {}
+                    Err(error) => self.log_status_error(&error),
+                }
+            }
+        }
+    }
+
+    async fn status_update(&self, object: &RevocationObject) -> Option<StatusUpdate> {
+        // Comparing with every known name takes long. It must hold up neither the requests that
+        // need the lock, nor the watch if the runtime has one thread.
+        yield_now().await;
+        let target = object.target();
+        let candidates = target.map(|target| self.seen().candidates(target));
+        let lookalikes = candidates.map(Candidates::compare).unwrap_or_default();
+
+        let replica = ReplicaView {
+            lookalikes: &lookalikes,
+            seen: &self.seen(),
+            is_enforcing: self.is_enforcing.load(Ordering::Relaxed),
+            is_direct: self.is_direct.load(Ordering::Relaxed),
+            probe: self.probes.latest(),
+            revocations: &self.revocations,
+            now: (self.clock)(),
+        };
+        replica.status_update(object)
+    }
+
+    async fn write_status(&self, object: &RevocationObject) {
+        if let Some(update) = self.status_update(object).await {
+            self.patch_status(object, update.patch).await;
+        }
+    }
+
+    async fn patch_status(&self, object: &RevocationObject, patch: Value) {
+        if self.superseded.contains(object) {
+            return;
+        }
+
+        let name = &object.name;
+        if let Err(problem) = object.validate() {
+            tracing::error!(name, %problem, "ignoring an invalid revocation");
+        }
+
+        // The watch's connections are known to work, whereas a new one may reach an API server that
+        // has lost etcd. The patch names a version, so it is safe to repeat.
+        let (parameters, patch) = (PatchParams::default(), Patch::Merge(patch));
+        let mut result = self.quick.api.patch_status(name, &parameters, &patch).await;
+        if !matches!(result, Ok(_) | Err(kube::Error::Api(_))) {
+            result = self
+                .resource
+                .api
+                .patch_status(name, &parameters, &patch)
+                .await;
+        }
+
+        match result {
+            Ok(stored) => {
+                self.is_error_logged.store(false, Ordering::Relaxed);
+
+                let stored = RevocationObject::new(stored);
+                if stored.version != object.version {
+                    self.superseded.record(object);
+                }
+                if stored.status.are_accounts_pruned() {
+                    tracing::warn!(
+                        name,
+                        next = "apply the chart's CRDs, then repeat the revocation",
+                        "the Revocation CRD is too old to store accounts, so this revocation does \
+                         not follow a renamed account"
+                    );
+                }
+            }
+            // Another replica wrote the status first, or the object was changed or deleted.
+            Err(kube::Error::Api(status)) if matches!(&*status.reason, CONFLICT | NOT_FOUND) => {
+                self.superseded.record(object);
+            }
+            Err(error) => self.log_status_error(&error),
+        }
+    }
+
+    fn log_status_error(&self, error: &kube::Error) {
+        let was_logged = self.is_error_logged.swap(true, Ordering::Relaxed);
+        if !was_logged {
+            tracing::warn!(
+                error = error_message(error),
+                "failed to update the status of revocations; they are still enforced"
+            );
+        }
+    }
+}

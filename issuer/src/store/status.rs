@@ -1,0 +1,428 @@
+//! Adds what this replica knows to the status of a revocation.
+//!
+//! Replicas do not query each other. Each one that reads a revocation adds the names and accounts
+//! that it has seen, and none takes back what another has added, so the status converges on their
+//! combined knowledge. A write fails if another replica wrote first. The watch then delivers the
+//! new version, and the replica tries again.
+
+use std::time::Duration;
+
+use gatepass_api::revocation::spread::ReportedAccount;
+use gatepass_api::revocation::status::{
+    ACCEPTED, ACCOUNTS_REVOKED, Account, Condition, MAX_ACCOUNTS, OTHER_SPELLINGS, PROBE_FAILED,
+    STREAMS_CLOSED, Status,
+};
+use gatepass_api::revocation::{CHECKED, NOT_ASKED, Target, UNKNOWN_NAME};
+use gatepass_core::policy::revocation::{RevocationCache, ValidRevocation};
+use gatepass_core::timestamp::Timestamp;
+use serde_json::{Value, json};
+
+use super::lookalikes::Lookalikes;
+use super::seen::{NamedAccount, Seen};
+use crate::kubernetes::webhook_probe::{ProbeResult, REMEDY};
+use crate::revocations::RevocationObject;
+
+/// How long a replica that knows nothing about the target waits before it writes the first status.
+/// One that does not enforce revocations waits twice as long. This keeps clients that read only the
+/// first status from showing a warning that another replica would withdraw.
+const STAGGER: Duration = Duration::from_secs(1);
+/// The maximum number of other spellings in a status. Together they must fit into one condition's
+/// message.
+const MAX_SPELLINGS: usize = 10;
+/// A failed probe is added only to revocations up to this age, so that it does not rewrite them all.
+const MAX_WARNING_AGE: Duration = Duration::from_mins(5);
+/// Introduces the similar names in a message. A replica also looks for it in the messages of other
+/// releases, so it must not change.
+const SIMILAR_NAMES_MARKER: &str = "Similar names:";
+
+pub(super) struct ReplicaView<'a> {
+    pub(super) seen: &'a Seen,
+    /// Those of the revocation's target.
+    pub(super) lookalikes: &'a Lookalikes,
+    /// Whether this replica is a gateway, or an API server has called its authorization webhook.
+    pub(super) is_enforcing: bool,
+    /// Whether an API server has called the webhook, so that requests can avoid the gateway.
+    pub(super) is_direct: bool,
+    /// The latest probe of the webhook. A gateway has none.
+    pub(super) probe: Option<ProbeResult>,
+    pub(super) revocations: &'a RevocationCache,
+    pub(super) now: Timestamp,
+}
+
+pub(super) struct StatusUpdate {
+    /// A merge patch that fails if the object has changed.
+    pub(super) patch: Value,
+    /// How long after reading the object to send the patch.
+    pub(super) delay: Duration,
+}
+
+/// A status that is being updated.
+struct StatusDraft<'a> {
+    object: &'a RevocationObject,
+    status: Status,
+    is_changed: bool,
+    now: Timestamp,
+}
+
+impl ReplicaView<'_> {
+    /// Returns the update for a revocation's status, or `None` if this replica has nothing to add.
+    pub(super) fn status_update(&self, object: &RevocationObject) -> Option<StatusUpdate> {
+        let mut draft = StatusDraft {
+            object,
+            status: object.status.clone(),
+            is_changed: false,
+            now: self.now,
+        };
+        let revocation = object.validate().and_then(|revocation| {
+            if revocation.is_expired(self.now) && !object.status.is_accepted() {
+                return Err(
+                    "it has already expired; check the clock of the machine that created it".into(),
+                );
+            }
+            Ok(revocation)
+        });
+
+        let mut delay = Duration::ZERO;
+        match revocation {
+            Ok(revocation) => {
+                self.add_accounts(&mut draft, &revocation);
+                self.add_spellings(&mut draft, &revocation);
+                delay = self.accept(&mut draft, &revocation.spec().target);
+                self.add_probe_failure(&mut draft);
+            }
+            Err(problem) => {
+                let message = format!("The revocation is ignored: {problem}.");
+                draft.set(ACCEPTED, false, "Refused", message);
+            }
+        }
+
+        draft.is_changed.then(|| StatusUpdate {
+            patch: draft.into_patch(),
+            delay,
+        })
+    }
+
+    /// Why this replica cannot confirm that revocations are enforced.
+    fn enforcement_problem(&self) -> Option<String> {
+        if let Some(ProbeResult::Failed(failure)) = &self.probe {
+            return Some(format!(
+                "This revocation may have no effect yet, because {failure}. {REMEDY}"
+            ));
+        }
+        if self.is_enforcing {
+            return None;
+        }
+
+        Some(format!(
+            "No API server has called this issuer's authorization webhook since {}, so this \
+             revocation may have no effect. Check the API server's --authorization-config flag and \
+             its log.",
+            self.seen.started_at().to_rfc3339()
+        ))
+    }
+
+    /// Sets the `Accepted` condition, and returns how long to let other replicas write first.
+    fn accept(&self, draft: &mut StatusDraft<'_>, target: &Target) -> Duration {
+        let old = &draft.object.status;
+        let mut delay = Duration::ZERO;
+        let (reason, message) = if !old.is_enforced()
+            && let Some(message) = self.enforcement_problem()
+        {
+            delay = 2 * STAGGER;
+            (NOT_ASKED, message)
+        } else if old.reason() == CHECKED || self.seen.contains(target) {
+            let message = "The revocation is enforced until it expires or is deleted.";
+            (CHECKED, message.to_owned())
+        } else {
+            let mut message = format!(
+                "Not seen here since {}.",
+                self.seen.since(self.now).to_rfc3339()
+            );
+            let similar_names = &self.lookalikes.similar_names;
+            if !similar_names.is_empty() {
+                // A replica that knows no similar name may have written first.
+                let lists_no_names = |old: &Condition| {
+                    old.reason == UNKNOWN_NAME && !old.message.contains(SIMILAR_NAMES_MARKER)
+                };
+                if old.condition(ACCEPTED).is_some_and(lists_no_names) {
+                    draft.remove(ACCEPTED);
+                }
+
+                message += &format!(" {SIMILAR_NAMES_MARKER} {}.", similar_names.join(", "));
+            } else if !draft.is_changed {
+                delay = STAGGER;
+            }
+            (UNKNOWN_NAME, message)
+        };
+
+        draft.set(ACCEPTED, true, reason, message);
+        // Add this condition only to a status that is written anyway.
+        if self.is_direct && draft.is_changed {
+            let mut message =
+                "Watches and shells that are open at the API server are not closed (direct mode)."
+                    .to_owned();
+            // `revoke` prints this message when it succeeds.
+            if self.probe == Some(ProbeResult::NotTested) {
+                message += " The authorization webhook was not tested: run `gatepass-issuer check \
+                            --online`.";
+            }
+            draft.set(STREAMS_CLOSED, false, "DirectMode", message);
+        }
+        if old.condition(ACCEPTED).is_some() {
+            return Duration::ZERO;
+        }
+
+        // Let a replica that knows a reported account by another name say so first, or its user
+        // would be locked out for a moment.
+        if !draft.object.reported_accounts.is_empty() && draft.status.renamed_accounts.is_empty() {
+            return delay.max(STAGGER);
+        }
+        delay
+    }
+
+    /// Records a failure that a confirmation would hide. A probe that passes does not disprove it,
+    /// because that probe may have reached other API servers.
+    fn add_probe_failure(&self, draft: &mut StatusDraft<'_>) {
+        let Some(failure) = self.probe.as_ref().and_then(ProbeResult::proven_failure) else {
+            return;
+        };
+        if draft.object.created_at.unwrap_or(self.now) < self.now - MAX_WARNING_AGE {
+            return;
+        }
+
+        let message = format!(
+            "The user may still have access through some API servers. A replica's latest test \
+             found that {failure}. {REMEDY}"
+        );
+        draft.set(PROBE_FAILED, true, NOT_ASKED, message);
+    }
+
+    fn add_spellings(&self, draft: &mut StatusDraft<'_>, revocation: &ValidRevocation<'_>) {
+        let mut spellings = draft.status.other_spellings();
+        let mut added = self.lookalikes.other_spellings.clone();
+
+        // An account from another cluster that is not blocked here keeps access under its other
+        // name.
+        let reported = draft.object.reported_accounts.iter();
+        for skipped in reported.filter(|reported| !reported.is_among(&draft.status.accounts)) {
+            for seen in self.renamed(draft.object, skipped.account()) {
+                let other = Target::User(seen.username.clone());
+                added.retain(|(added, _)| *added != other);
+                added.push((other, seen.issued_at));
+            }
+        }
+
+        added.retain(|(other, last_login)| {
+            let is_revoked = self
+                .revocations
+                .inspect(|view| view.is_revoked_like(other, *last_login, revocation, self.now));
+            !is_revoked && !spellings.contains(other)
+        });
+        if added.is_empty() || spellings.len() >= MAX_SPELLINGS {
+            return;
+        }
+
+        spellings.extend(added.into_iter().map(|(other, _)| other));
+        spellings.sort_by(|a, b| a.value().cmp(b.value()));
+        spellings.truncate(MAX_SPELLINGS);
+        draft.remove(OTHER_SPELLINGS);
+        draft.set(
+            OTHER_SPELLINGS,
+            true,
+            "NotRevoked",
+            json!(spellings).to_string(),
+        );
+    }
+
+    fn add_accounts(&self, draft: &mut StatusDraft<'_>, revocation: &ValidRevocation<'_>) {
+        let old = &draft.object.status;
+        let condition = old.condition(ACCOUNTS_REVOKED);
+        let is_full = condition.is_some_and(|condition| condition.status != "True");
+        // With a CRD that drops accounts, the replicas would write their accounts in turn forever.
+        if !revocation.follows_accounts() || is_full || old.are_accounts_pruned() {
+            return;
+        }
+
+        let (accounts, renamed) = self.merge_accounts(draft.object, revocation);
+        if accounts.len() > MAX_ACCOUNTS {
+            let message = format!(
+                "More than {MAX_ACCOUNTS} accounts were seen with this name, so the revocation \
+                 does not extend to all of them. If users share the name, fix the claim mapping, \
+                 and revoke the account with --subject."
+            );
+            draft.set(ACCOUNTS_REVOKED, false, "TooManyAccounts", message);
+            return;
+        }
+        if accounts.iter().map(ids).eq(old.accounts.iter().map(ids)) && condition.is_some() {
+            return;
+        }
+
+        draft.remove(ACCOUNTS_REVOKED);
+        if !accounts.is_empty() {
+            let mut uids: Vec<_> = accounts
+                .iter()
+                .map(|account| account.uid.as_str())
+                .collect();
+            uids.dedup();
+            draft.set(ACCOUNTS_REVOKED, true, CHECKED, uids.join(","));
+        }
+        draft.status.accounts = accounts;
+        draft.status.renamed_accounts = renamed;
+    }
+
+    /// Combines the accounts in the status with those of this replica, of earlier revocations and
+    /// of other clusters. Returns those to revoke, and those that now have another name.
+    fn merge_accounts(
+        &self,
+        object: &RevocationObject,
+        revocation: &ValidRevocation<'_>,
+    ) -> (Vec<Account>, Vec<Account>) {
+        let own = self
+            .seen
+            .accounts()
+            .filter(|seen| match &revocation.spec().target {
+                Target::User(username) => seen.username == *username,
+                target => {
+                    seen.account.uid == target.value() && seen.account.subject_id != target.value()
+                }
+            });
+
+        let mut earlier = self
+            .revocations
+            .inspect(|view| view.earlier_accounts(&object.name, revocation, self.now));
+
+        // These accounts were revoked when this revocation was created, so no rename until then
+        // makes them bystanders.
+        for account in &mut earlier {
+            account.seen = object.created_at.unwrap_or(self.now).to_rfc3339();
+        }
+        let reported = object
+            .reported_accounts
+            .iter()
+            .map(ReportedAccount::account);
+        let others = object
+            .status
+            .accounts
+            .iter()
+            .chain(&earlier)
+            .chain(reported);
+
+        let mut accounts = latest(own.map(|seen| &seen.account).chain(others));
+        let mut renamed = object.status.renamed_accounts.clone();
+        for account in &accounts {
+            renamed.extend(self.renamed(object, account).map(|seen| Account {
+                seen: seen.account.seen.clone(),
+                ..account.clone()
+            }));
+        }
+        let mut renamed = latest(renamed.iter());
+        let last_seen = |list: &[Account], user: &Account| {
+            let sightings = list.iter().filter(|account| account.is_same_user(user));
+            sightings.map(|account| account.seen.clone()).max()
+        };
+
+        let all = accounts.clone();
+        accounts.retain(|account| last_seen(&all, account) >= last_seen(&renamed, account));
+        renamed.truncate(MAX_ACCOUNTS);
+        (accounts, renamed)
+    }
+
+    /// The sightings of `account` with another name than the blocked one. Only a rename before the
+    /// revocation makes the account a bystander. A later one is what the block must follow.
+    fn renamed(
+        &self,
+        object: &RevocationObject,
+        account: &Account,
+    ) -> impl Iterator<Item = &NamedAccount> {
+        let is_reported = object
+            .reported_accounts
+            .iter()
+            .any(|reported| reported.account() == account);
+
+        // Another cluster can report any mixture of IDs, and the webhook cannot tell the trusted
+        // providers apart.
+        let ignores_provider = self.is_direct && self.seen.providers.contains(&account.provider);
+        let would_be_denied = move |other: &Account| {
+            (other.has_id(&account.uid) || other.has_id(&account.subject_id))
+                && (ignores_provider || other.provider == account.provider)
+        };
+
+        self.seen.accounts().filter(move |seen| {
+            matches!(object.target(), Some(Target::User(name)) if *name != seen.username)
+                && Some(seen.issued_at) <= object.created_at
+                && (seen.account.is_same_user(account)
+                    || is_reported && would_be_denied(&seen.account))
+        })
+    }
+}
+
+fn ids(account: &Account) -> (&str, &str) {
+    (&account.uid, &account.subject_id)
+}
+
+/// The latest sighting of each account, sorted by [`ids`].
+fn latest<'a>(accounts: impl Iterator<Item = &'a Account>) -> Vec<Account> {
+    let mut accounts: Vec<_> = accounts.cloned().collect();
+    accounts.sort_by(|a, b| ids(a).cmp(&ids(b)).then(b.seen.cmp(&a.seen)));
+    accounts.dedup_by(|a, b| ids(a) == ids(b));
+    accounts
+}
+
+impl StatusDraft<'_> {
+    /// Sets a condition, unless only its message would change. Replicas word a message differently,
+    /// and would overwrite each other forever.
+    fn set(&mut self, kind: &str, is_true: bool, reason: &str, message: String) {
+        let status = if is_true { "True" } else { "False" };
+        let old = self
+            .status
+            .condition(kind)
+            .filter(|old| old.status == status);
+        if old.is_some_and(|old| {
+            old.reason == reason && old.observed_generation == self.object.generation
+        }) {
+            return;
+        }
+
+        let condition = Condition {
+            kind: kind.into(),
+            status: status.into(),
+            reason: reason.into(),
+            message,
+            last_transition_time: old.map_or_else(
+                || self.now.to_rfc3339(),
+                |old| old.last_transition_time.clone(),
+            ),
+            observed_generation: self.object.generation,
+        };
+
+        self.remove(kind);
+        self.status.conditions.push(condition);
+        self.is_changed = true;
+    }
+
+    fn remove(&mut self, kind: &str) {
+        self.is_changed |= self.status.condition(kind).is_some();
+        self.status
+            .conditions
+            .retain(|condition| condition.kind != kind);
+    }
+
+    fn into_patch(mut self) -> Value {
+        // Some 0.1.0 plugins show only the first condition.
+        let conditions = &mut self.status.conditions;
+        conditions.sort_by_key(|condition| condition.kind != ACCEPTED);
+        // A null removes the field.
+        let unless_empty = |accounts: Vec<Account>| (!accounts.is_empty()).then_some(accounts);
+        json!({
+            "metadata": {"resourceVersion": self.object.version},
+            "status": {
+                "conditions": self.status.conditions,
+                "accounts": unless_empty(self.status.accounts),
+                "renamedAccounts": unless_empty(self.status.renamed_accounts),
+            },
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests;
