@@ -1,4 +1,6 @@
-//! The state that the routes and the gateway share.
+//! The state that the routes share, and the part of it that the gateway gets.
+
+mod break_glass;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,6 +12,7 @@ use gatepass_core::timestamp::Timestamp;
 use crate::clock::Clock;
 use crate::config::active::SharedConfig;
 use crate::detached::DetachedTasks;
+use crate::gateway::{Observation, Services};
 use crate::kubernetes::claim::Claims;
 use crate::kubernetes::clients::Clients;
 use crate::kubernetes::sudo_requests::SudoRequests;
@@ -78,6 +81,43 @@ impl App {
             body_timeout: Duration::from_secs(10),
         };
         (app, outbox)
+    }
+
+    /// Returns the services for a gateway. From now on, the status of a revocation says that this
+    /// replica enforces it.
+    pub fn for_gateway(&self) -> Services {
+        self.store.statuses.mark_enforced();
+
+        let config = Arc::clone(&self.config);
+        let app = self.clone();
+        Services {
+            settings: Arc::new(move || config.load().gateway_settings()),
+            revocations: Arc::clone(&self.revocations),
+            audit: self.audit.clone(),
+            metrics: Arc::clone(&self.metrics),
+            activity: Arc::clone(&self.activity),
+            clock: Arc::clone(&self.clock),
+            observer: Arc::new(move |observation| app.observe(observation)),
+        }
+    }
+
+    fn observe(&self, observation: Observation<'_>) {
+        match observation {
+            Observation::NewCredential {
+                credential,
+                cluster,
+            } => {
+                self.store.statuses.record_credential(credential, cluster);
+            }
+            Observation::BreakGlassUse {
+                credential,
+                headers,
+                remote,
+                now,
+            } => {
+                break_glass::report_use(self, credential, headers, remote, now);
+            }
+        }
     }
 
     /// Whether the rate limit allows another log line of this kind.

@@ -7,6 +7,7 @@
 //!
 //! | module | contents |
 //! |---|---|
+//! | `services`, `settings` | what the gateway gets from the rest of the issuer |
 //! | `credential_source`, `cookie` | reads the credential from a request, and verifies it |
 //! | `pipeline` | the steps from an authenticated request to its response |
 //! | `delegation`, `impersonation` | enforces the limits of `lend`; handles `kubectl --as` |
@@ -16,14 +17,13 @@
 //! | `stall` | times bodies that nobody reads |
 //! | `ending` | decides how a closed request ends |
 //! | `shell_closer`, `watch_closer` | tells the user why a shell or a watch is closed |
-//! | `open_request`, `refusals`, `break_glass` | audit records, metrics and findings |
+//! | `open_request`, `refusals` | audit records and metrics |
 //! | `limits` | tells operators that a limit was reached |
 //! | `recording` | records `exec` and `attach` |
 //! | `upload` | tells a client's failed upload from a failure of the API server |
 //! | `rejection` | errors in the form that kubectl displays |
 
 mod access_review;
-mod break_glass;
 pub(crate) mod cookie;
 mod credential_source;
 mod delegation;
@@ -37,6 +37,8 @@ mod recording;
 mod refusals;
 mod registry;
 mod rejection;
+mod services;
+mod settings;
 mod shell_closer;
 mod stall;
 mod upload;
@@ -68,10 +70,11 @@ use pipeline::Pipeline;
 use refusals::{Attempt, RefusalLog};
 use registry::{CLOSE_TIMEOUT, Registry};
 pub(crate) use rejection::Rejection;
+pub use services::{Observation, Services};
+pub use settings::{Only, Recording, RecordingMode, Settings};
 use tokio::sync::Semaphore;
 use tokio::time::{interval, timeout};
 
-use crate::app::App;
 use crate::https::error_chain;
 use crate::kubernetes::api_server::{ApiServer, was_not_sent};
 use crate::memory::{self, MemoryUse};
@@ -90,7 +93,7 @@ const IDLE_SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The impersonating proxy in front of one cluster's API server.
 pub struct Gateway {
-    app: App,
+    services: Services,
     pub(crate) api_server: ApiServer,
     /// Whether the API server's URL has a path. Its host may then serve other applications too.
     has_base_path: bool,
@@ -110,7 +113,7 @@ pub struct Gateway {
 impl Gateway {
     /// Creates a gateway for the API server that `config` describes. Requires a tokio runtime.
     pub fn new(
-        app: App,
+        services: Services,
         config: &kube::Config,
         max_connections: usize,
         max_stream_age: Option<Duration>,
@@ -118,21 +121,19 @@ impl Gateway {
         let api_server = ApiServer::new(config)?;
         Ok(Self {
             has_base_path: !config.cluster_url.path().trim_matches('/').is_empty(),
-            ..Self::with_api_server(app, api_server, max_connections, max_stream_age)
+            ..Self::with_api_server(services, api_server, max_connections, max_stream_age)
         })
     }
 
     pub(crate) fn with_api_server(
-        app: App,
+        services: Services,
         api_server: ApiServer,
         max_connections: usize,
         max_stream_age: Option<Duration>,
     ) -> Self {
-        app.store.statuses.mark_enforced();
-
         Self {
-            refusals: RefusalLog::new(app.clone()),
-            app,
+            refusals: RefusalLog::new(services.clone()),
+            services,
             api_server,
             has_base_path: false,
             is_impersonation_lost: AtomicBool::new(false),
@@ -164,7 +165,7 @@ impl Gateway {
 
     /// Proxies a request, and converts a rejection into a response.
     pub(crate) async fn handle(self: Arc<Self>, request: Request) -> Response {
-        let metrics = Arc::clone(&self.app.metrics);
+        let metrics = Arc::clone(&self.services.metrics);
         let is_discovery = ["/api", "/apis"].contains(&request.uri().path());
 
         self.forward(request, CredentialSource::TokenOrCertificate)
@@ -196,11 +197,11 @@ impl Gateway {
         // Register the request before anything reaches the API server, so that access reviews also
         // count against the user's limit and are cancelled by a revocation.
         let handle = connection.handle().clone();
-        let now = (self.app.clock)();
+        let now = (self.services.clock)();
         let (registration, denial) = self
             .registry
             .add(Arc::clone(&credential), handle, stream_path, now)
-            .inspect_err(|rejection| limits::report(&self.app, &credential, rejection))?;
+            .inspect_err(|rejection| limits::report(&self.services, &credential, rejection))?;
         let open_request =
             OpenRequest::new(Arc::clone(&self), registration, &request, &info, remote);
         let request = request.map(|body| stall::time_upload(body, open_request.registration()));
@@ -227,8 +228,8 @@ impl Gateway {
         head: &Parts,
         source: CredentialSource,
     ) -> Result<Arc<GatewayCredential>, Rejection> {
-        let cluster = Arc::clone(&self.app.config.load().cluster);
-        let now = (self.app.clock)();
+        let cluster = self.services.cluster();
+        let now = (self.services.clock)();
         let (connection, RemoteAddr(remote)) = peer(&head.extensions)?;
 
         let mut credential = source.credential(&head.headers, &connection, &cluster, now)?;
@@ -236,27 +237,30 @@ impl Gateway {
             credential = credential.for_impersonation();
         }
         if credential_source::take_credential_change(&connection) {
-            self.app
-                .store
-                .statuses
-                .record_credential(&credential, &cluster);
+            (self.services.observer)(Observation::NewCredential {
+                credential: &credential,
+                cluster: &cluster,
+            });
         }
 
         match credential.origin {
             Origin::Login(_) => {}
-            Origin::Emergency(_) => {
-                break_glass::report_use(&self.app, &credential, &head.headers, remote, now)
-            }
+            Origin::Emergency(_) => (self.services.observer)(Observation::BreakGlassUse {
+                credential: &credential,
+                headers: &head.headers,
+                remote,
+                now,
+            }),
         }
 
         self.authorize(&cluster, &credential, remote, now)
             .inspect_err(|rejection| self.audit_refusal(head, &credential, rejection))?;
-        self.app
+        self.services
             .activity
             .record_request(&credential, remote.ip(), now);
 
         self.count_connection(&connection, &credential)
-            .inspect_err(|rejection| limits::report(&self.app, &credential, rejection))?;
+            .inspect_err(|rejection| limits::report(&self.services, &credential, rejection))?;
         Ok(credential)
     }
 
@@ -269,7 +273,7 @@ impl Gateway {
         now: Timestamp,
     ) -> Result<(), Rejection> {
         cluster
-            .authorize_new_request(credential, &self.app.revocations, now)
+            .authorize_new_request(credential, &self.services.revocations, now)
             .map_err(Rejection::from)
             .inspect_err(|rejection| self.record_denial(credential, remote, rejection))
     }
@@ -328,26 +332,25 @@ impl Gateway {
         rejection: &Rejection,
     ) {
         if rejection.is_denial {
-            self.app.activity.record_refusal(
+            self.services.activity.record_refusal(
                 &credential.identity.username,
                 remote.ip(),
                 &rejection.message,
-                (self.app.clock)(),
+                (self.services.clock)(),
             );
         }
     }
 
     /// Returns the active sessions and recent refusals on this replica.
     pub(crate) fn activity(&self) -> Activity {
-        let config = self.app.config.load();
-        let now = (self.app.clock)();
+        let cluster = self.services.cluster();
+        let now = (self.services.clock)();
         let open_paths = self.registry.open_paths();
-        self.app.activity.forget_idle(&open_paths, now);
+        self.services.activity.forget_idle(&open_paths, now);
 
-        self.app.activity.snapshot(open_paths, |credential| {
-            config
-                .cluster
-                .authorize(credential, &self.app.revocations, now)
+        self.services.activity.snapshot(open_paths, |credential| {
+            cluster
+                .authorize(credential, &self.services.revocations, now)
                 .is_ok()
         })
     }
@@ -359,11 +362,11 @@ impl Gateway {
 
     /// Closes the open requests that are no longer authorized.
     pub(crate) fn reauthorize(&self) {
-        let cluster = Arc::clone(&self.app.config.load().cluster);
-        let now = (self.app.clock)();
+        let cluster = self.services.cluster();
+        let now = (self.services.clock)();
 
         self.registry.reauthorize(now, |credential| {
-            cluster.authorize(credential, &self.app.revocations, now)
+            cluster.authorize(credential, &self.services.revocations, now)
         });
 
         if let Some(grace) = cluster.renewal_grace {
@@ -390,7 +393,9 @@ impl Gateway {
         let mut reauthorize_timer = interval(REAUTHORIZE_INTERVAL);
         let mut sweep_timer = interval(IDLE_SWEEP_INTERVAL);
         let mut report_timer = interval(refusals::REPORT_INTERVAL);
-        let Self { app, registry, .. } = &*self;
+        let Self {
+            services, registry, ..
+        } = &*self;
 
         loop {
             tokio::select! {
@@ -400,7 +405,7 @@ impl Gateway {
                 }
                 _ = report_timer.tick() => self.refusals.report_left_out(),
                 _ = sweep_timer.tick() => {
-                    app.activity.forget_idle(&registry.open_paths(), (app.clock)());
+                    services.activity.forget_idle(&registry.open_paths(), (services.clock)());
                 }
             }
         }
@@ -450,67 +455,4 @@ fn stream_response(mut response: Response, guard: impl Send + 'static) -> Respon
 }
 
 #[cfg(test)]
-mod tests {
-    use gatepass_core::flows::credential::{AccessDenied, CredentialError, Login};
-    use gatepass_core::token::marker::MacDomain;
-    use serde_json::json;
-
-    use super::*;
-    use crate::routes::tests::{NOW, TestIssuer};
-
-    /// Verifies a gateway token of alice, in the oldest format.
-    pub(super) fn credential(app: &App, login_time: Timestamp) -> GatewayCredential {
-        let cluster = &app.config.load().cluster;
-        let session = "wgpt3ylysjjcwdof44ls52t7nq-nhrfgzxfee7glty55p4hlz7qhi";
-        let marker = (cluster.hmac_keys).create(
-            &cluster.id,
-            "alice",
-            [],
-            session,
-            login_time,
-            NOW.add_seconds(600),
-        );
-        let claims = json!({
-            "provider": "https://idp.test",
-            "username": "alice",
-            "uid": "",
-            "groups": [],
-            "marker": marker,
-            "credentialId": "",
-            "bound": true,
-            "key": "",
-        });
-        let token = cluster.encode_with_mac(MacDomain::GatewayToken, &claims);
-        cluster.authenticate_token(&token).unwrap()
-    }
-
-    #[tokio::test]
-    async fn denies_expired_access_or_removed_provider() {
-        let app = TestIssuer::new().app;
-        let cluster = Arc::clone(&app.config.load().cluster);
-        let authorize = |change: &dyn Fn(&mut Login)| {
-            let mut credential = credential(&app, NOW);
-            if let Origin::Login(login) = &mut credential.origin {
-                change(login);
-            }
-            cluster.authorize(&credential, &app.revocations, NOW)
-        };
-        let aged = |seconds: i64| {
-            authorize(&|login| login.login_time = login.login_time.add_seconds(-seconds))
-        };
-        assert_eq!(aged(12 * 3600 - 1), Ok(()));
-        assert_eq!(aged(12 * 3600), Err(AccessDenied::SessionExpired));
-        let scope = |until: Timestamp| {
-            json!({
-                "purpose": {"by": "claude", "until": until},
-                "session": "a-b",
-            })
-        };
-        let lent =
-            |until| authorize(&|login| login.scope = serde_json::from_value(scope(until)).unwrap());
-        assert_eq!(lent(NOW.add_seconds(1)), Ok(()));
-        assert_eq!(lent(NOW), Err(CredentialError::ScopeExpired.into()));
-        let removed = authorize(&|login| login.provider = "https://removed.test".into());
-        assert_eq!(removed, Err(AccessDenied::ProviderRemoved));
-    }
-}
+mod tests;

@@ -10,12 +10,12 @@
 //! |---|---|
 //! | [`commands`], [`cli`] | `serve`, `init`, `check` and the other subcommands; their arguments |
 //! | [`routes`] | the issuer's HTTP API, the webhooks for API servers, and the web pages |
-//! | [`gateway`] | the proxy that authenticates users and impersonates them at the API server |
-//! | [`app`] | the state that the routes and the gateway share |
+//! | [`app`] | the state that the routes share |
 //! | [`notifications`] | messages to a webhook about role requests and break-glass use |
 //! | [`key_rotation`] | rotates the keys in the chart's Secret |
 //! | [`config`] | `issuer.yaml`, the objects built from it, and reloading |
 //! | [`ca`] | signers, key generation and pod certificates |
+//! | [`gateway`] | the proxy that authenticates users and impersonates them at the API server |
 //! | [`store`] | runs the view of revocations, writes their status and deletes expired objects |
 //! | [`revocations`] | the view and the writer of revocations |
 //! | [`kubernetes`], [`oidc`] | clients for the API server and for identity providers |

@@ -34,8 +34,8 @@ use tokio_rustls::rustls;
 
 use crate::ca::signer::Signer;
 use crate::clock::Clock;
-use crate::config::sections::recording::Recording;
 use crate::config::{Configuration, RuntimeConfig};
+use crate::gateway::Recording;
 use crate::https::{self, root_cause};
 use crate::kubernetes::api_server::ApiServer;
 use crate::kubernetes::clients::Clients;

@@ -172,7 +172,7 @@ impl Replica {
             Some(settings) => {
                 let max_age = settings.streams.max_age.map(|age| age.0);
                 let gateway = Gateway::new(
-                    app.clone(),
+                    app.for_gateway(),
                     &client_config,
                     settings.max_connections,
                     max_age,

@@ -1,4 +1,4 @@
-//! The active configuration. A reload replaces it atomically, so no request sees a mix of two
+//! The active configuration. A reload replaces it atomically, so no snapshot is a mix of two
 //! configurations.
 
 use std::sync::Arc;
@@ -10,9 +10,9 @@ use gatepass_core::policy::detection::DetectionRules;
 use crate::ca::signer::Signer;
 use crate::config::expiry::Expiry;
 use crate::config::sections::key_rotation::LoadedKeys;
-use crate::config::sections::recording::Recording;
 use crate::config::serving_chain::ServingChain;
 use crate::config::{Notifications, RuntimeConfig, Web};
+use crate::gateway::{Recording, Settings};
 use crate::oidc::jwks::JwksSources;
 
 /// The objects that request handlers use, built from the active configuration.
@@ -52,7 +52,16 @@ impl ActiveConfig {
             rules: Arc::new(config.rules),
         }
     }
+
+    pub(crate) fn gateway_settings(&self) -> Settings {
+        Settings {
+            cluster: Arc::clone(&self.cluster),
+            recording: self.recording.clone(),
+        }
+    }
 }
 
-/// The current [`ActiveConfig`]. Each request loads it once and uses that snapshot throughout.
+/// The current [`ActiveConfig`]. A request to the issuer's API uses one snapshot throughout. The
+/// gateway loads its settings again for `--as`, a recording, a 403, audit records and each
+/// reauthorization, so that a reload also applies to open requests.
 pub type SharedConfig = Arc<ArcSwap<ActiveConfig>>;

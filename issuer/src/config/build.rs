@@ -28,7 +28,6 @@ use super::referenced_file::File;
 use super::sections::break_glass::verify_kits;
 use super::sections::key_rotation::LoadedKeys;
 use super::sections::notifications::Notifications;
-use super::sections::recording::Recording;
 use super::sections::sudo::build_roles;
 use super::sections::web::Web;
 use super::serving_chain::ServingChain;
@@ -39,6 +38,7 @@ use crate::ca::pki::{self, PemPair};
 use crate::ca::pods::PodCa;
 use crate::ca::private_key;
 use crate::ca::signer::{CaCertificate, Signer};
+use crate::gateway::Recording;
 use crate::server::{
     AnyClientVerifier, ClientAuthMode, ClientCa, ListenerConfig, TerminatingProxies, TlsError,
     TlsVersion, server_config,

@@ -3,18 +3,21 @@
 
 use gatepass_core::flows::credential::GatewayCredential;
 
-use super::Rejection;
-use crate::app::App;
+use super::{Rejection, Services};
 use crate::telemetry::metrics::GatewayLimit;
 
 /// Does nothing if the rejection has another cause.
-pub(super) fn report(app: &App, credential: &GatewayCredential, rejection: &Rejection) {
+pub(super) fn report(services: &Services, credential: &GatewayCredential, rejection: &Rejection) {
     let Some(limit) = rejection.limit else {
         return;
     };
 
-    app.metrics.gateway_limit_reached(limit);
-    if !app.may_log(limit.label()) {
+    services.metrics.gateway_limit_reached(limit);
+    let rate_limiter = &services.audit.rate_limiter;
+    if rate_limiter
+        .allow(limit.label(), (services.clock)())
+        .is_none()
+    {
         return;
     }
 

@@ -19,8 +19,7 @@ use super::ending::CloseReason;
 use super::headers::AUDIT_ID;
 use super::refusals::Attempt;
 use super::registry::Registration;
-use super::{Gateway, Rejection};
-use crate::app::App;
+use super::{Gateway, Rejection, Services};
 use crate::kubernetes::api_server::Input;
 use crate::server::RemoteAddr;
 use crate::telemetry::audit::{
@@ -69,7 +68,7 @@ impl OpenRequest {
         info: &RequestInfo<'_>,
         remote: RemoteAddr,
     ) -> Self {
-        gateway.app.metrics.add_in_flight(1);
+        gateway.services.metrics.add_in_flight(1);
 
         Self {
             gateway,
@@ -167,7 +166,7 @@ impl OpenRequest {
 
         let status = *self.status.insert(response.status());
         let seconds = (!self.is_long_running()).then(|| self.started.elapsed().as_secs_f64());
-        self.gateway.app.metrics.gateway_response(seconds);
+        self.gateway.services.metrics.gateway_response(seconds);
 
         let is_accepted = status.is_success() || status == StatusCode::SWITCHING_PROTOCOLS;
         if is_accepted && self.is_long_running() {
@@ -264,7 +263,7 @@ impl OpenRequest {
 
     fn audit(&self, event: Event, details: GatewayDetails<'_>) {
         audit(
-            &self.gateway.app,
+            &self.gateway.services,
             event,
             &self.audit_id,
             &self.remote.0.to_string(),
@@ -273,17 +272,17 @@ impl OpenRequest {
     }
 
     fn audit_secret_read(&self) {
-        let app = &self.gateway.app;
-        let config = app.config.load();
+        let services = &self.gateway.services;
+        let cluster = services.cluster();
         let remote = self.remote.0.to_string();
         let context = AuditContext::default();
 
-        app.audit.record_secret_read(|left_out| Record {
-            time: (app.clock)().to_rfc3339(),
+        services.audit.record_secret_read(|left_out| Record {
+            time: (services.clock)().to_rfc3339(),
             event: Event::SecretRead,
             request_id: &self.audit_id,
             remote: &remote,
-            cluster: &config.cluster.id,
+            cluster: &cluster.id,
             refusal: None,
             context: &context,
             certificate: None,
@@ -297,14 +296,14 @@ impl OpenRequest {
 
 impl Drop for OpenRequest {
     fn drop(&mut self) {
-        let app = &self.gateway.app;
+        let services = &self.gateway.services;
         self.registration.remove();
-        app.metrics.add_in_flight(-1);
+        services.metrics.add_in_flight(-1);
         if let Some(reason) = self.registration.close_reason() {
             if let Some(input) = &self.input {
                 input.discard();
             }
-            app.metrics.gateway_closed(reason.label());
+            services.metrics.gateway_closed(reason.label());
             if !self.is_forwarded
                 && let CloseReason::Denied(denied) = reason
             {
@@ -336,18 +335,18 @@ impl Drop for OpenRequest {
 }
 
 pub(super) fn audit(
-    app: &App,
+    services: &Services,
     event: Event,
     request_id: &str,
     remote: &str,
     details: GatewayDetails<'_>,
 ) {
-    app.audit.record_best_effort(&Record {
-        time: (app.clock)().to_rfc3339(),
+    services.audit.record_best_effort(&Record {
+        time: (services.clock)().to_rfc3339(),
         event,
         request_id,
         remote,
-        cluster: &app.config.load().cluster.id,
+        cluster: &services.cluster().id,
         refusal: None,
         context: &AuditContext::default(),
         certificate: None,

@@ -123,8 +123,8 @@ impl Pipeline<'_> {
 
         // The access reviews, one for each impersonated name, take time. The user may have been
         // revoked during them.
-        let cluster = &gateway.app.config.load().cluster;
-        gateway.authorize(cluster, credential, self.remote, (gateway.app.clock)())?;
+        let cluster = &gateway.services.cluster();
+        gateway.authorize(cluster, credential, self.remote, (gateway.services.clock)())?;
         Ok(identity)
     }
 
@@ -133,7 +133,7 @@ impl Pipeline<'_> {
         review: impl Future<Output = Result<Response, Rejection>>,
         upload: &Upload,
     ) -> Result<Response, Rejection> {
-        self.gateway.app.metrics.gateway_response(None);
+        self.gateway.services.metrics.gateway_response(None);
 
         match timeout(REVIEW_TIMEOUT, review).await {
             Ok(result) => result,
@@ -171,7 +171,7 @@ impl Pipeline<'_> {
         let mut response = self.send(request).await?;
 
         if response.status() == StatusCode::FORBIDDEN && acts_as_self {
-            let roles = &self.gateway.app.config.load().cluster.roles;
+            let roles = &self.gateway.services.cluster().roles;
             headers::add_sudo_hint(response.headers_mut(), self.credential, roles);
         }
         open_request.record_response(&response);

@@ -40,8 +40,8 @@ use tokio_util::io::InspectReader;
 use super::open_request::OpenRequest;
 use super::registry::Registration;
 use super::rejection::Rejection;
+use super::settings::{Recording, RecordingMode};
 use super::{Gateway, shell_closer, stream_response, with_review_timeout};
-use crate::config::sections::recording::{Recording, RecordingMode};
 use crate::server::Connection;
 
 /// The sender of a request that the gateway is about to forward.
@@ -77,7 +77,7 @@ pub(super) async fn start(
         Some(Target::PortForward(_)) | None => return Ok(None),
     };
 
-    let settings = gateway.app.config.load().recording.clone();
+    let settings = (gateway.services.settings)().recording;
     let namespace = shell.map(|shell| &*shell.pod.namespace);
     let Some(settings) =
         settings.filter(|settings| settings.applies_to(caller.credential, namespace))
@@ -85,7 +85,7 @@ pub(super) async fn start(
         return Ok(None);
     };
 
-    let reporter = Reporter::new(gateway.app.clone(), &caller, request.uri().path());
+    let reporter = Reporter::new(gateway.services.clone(), &caller, request.uri().path());
     let Some(shell) = shell else {
         return Err(reporter.refuse(Failure::IndirectShell));
     };
@@ -120,7 +120,7 @@ impl RecordedSession {
         request: &mut Request,
     ) -> Result<Option<Self>, Rejection> {
         let api_server = &gateway.api_server;
-        let app = &gateway.app;
+        let services = &gateway.services;
         let uri = request.uri().clone();
         let preflight = |method| {
             with_review_timeout(handshake::preflight(
@@ -154,7 +154,7 @@ impl RecordedSession {
             .map_err(|limit| reporter.refuse(Failure::Limit(limit)))?;
 
         let mode = settings.mode(credential);
-        let now = (app.clock)();
+        let now = (services.clock)();
         if !handshake::restrict(request) {
             // This may be kubectl's SPDY retry after a refused WebSocket request, and kubectl shows
             // only the retry's error. Look for the cause of that refusal, a missing permission or a
@@ -185,7 +185,7 @@ impl RecordedSession {
         let id = RecordingId::new(now);
         let metadata = Metadata {
             id: id.to_string(),
-            cluster: app.config.load().cluster.id.clone(),
+            cluster: services.cluster().id.clone(),
             request_id: reporter.request_id.clone(),
             tty,
             // Do not record terminal input: it includes passwords, and everything else appears in

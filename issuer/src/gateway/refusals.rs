@@ -14,9 +14,9 @@ use gatepass_core::encoding::escape::sanitize;
 use gatepass_core::flows::credential::GatewayCredential;
 use gatepass_core::timestamp::Timestamp;
 
+use super::Services;
 use super::headers::USER;
 use super::rejection::Rejection;
-use crate::app::App;
 use crate::sync::lock;
 use crate::telemetry::audit::{Event, GatewayDetails, GatewayRefusal, Record, RefusedRequest};
 
@@ -41,7 +41,7 @@ pub(super) struct Attempt<'a> {
 
 /// Each refusal either gets a record, or is counted in the `leftOut` of a later one.
 pub(super) struct RefusalLog {
-    app: App,
+    services: Services,
     limits: Mutex<RefusalLimits>,
     /// The latest refusal that has no record, with the number of earlier ones.
     unreported: Mutex<Option<Refusal>>,
@@ -69,9 +69,9 @@ struct RefusalLimits {
 }
 
 impl RefusalLog {
-    pub(super) fn new(app: App) -> Self {
+    pub(super) fn new(services: Services) -> Self {
         Self {
-            app,
+            services,
             limits: Mutex::default(),
             unreported: Mutex::default(),
         }
@@ -86,7 +86,7 @@ impl RefusalLog {
         let escape = |text: &str| sanitize(text, MAX_VALUE_LEN).into_owned();
         let acting_as = attempt.headers.get(USER);
         let mut refusal = Refusal {
-            time: (self.app.clock)(),
+            time: (self.services.clock)(),
             credential: Arc::clone(attempt.credential),
             remote: attempt.remote,
             method: escape(attempt.method.as_str()),
@@ -139,7 +139,7 @@ impl RefusalLog {
             event: Event::GatewayRefused,
             request_id: "",
             remote: &refusal.remote.to_string(),
-            cluster: &self.app.config.load().cluster.id,
+            cluster: &self.services.cluster().id,
             refusal: None,
             context: &AuditContext::default(),
             certificate: None,
@@ -148,7 +148,7 @@ impl RefusalLog {
                 left_out,
             })),
         };
-        self.app.audit.record_gateway_refusal(&record).is_ok()
+        self.services.audit.record_gateway_refusal(&record).is_ok()
     }
 }
 
@@ -184,7 +184,7 @@ impl RefusalLimits {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::routes::tests::NOW;
+    use crate::gateway::tests::NOW;
 
     #[test]
     fn limits_each_user_and_the_total_for_ten_seconds() {

@@ -462,13 +462,7 @@ impl Registration {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::gateway::tests::credential;
-    use crate::routes::tests::{NOW, TestIssuer};
-
-    /// Each call uses a new marker key.
-    fn alice() -> GatewayCredential {
-        credential(&TestIssuer::new().app, NOW)
-    }
+    use crate::gateway::tests::{NOW, alice};
 
     fn add(
         registry: &Registry,

@@ -122,8 +122,7 @@ mod tests {
 
     use super::*;
     use crate::gateway::registry::Registry;
-    use crate::gateway::tests::credential;
-    use crate::routes::tests::{NOW, TestIssuer};
+    use crate::gateway::tests::{NOW, alice};
     use crate::server::ConnectionHandle;
 
     struct Shell {
@@ -139,7 +138,7 @@ mod tests {
         async fn open() -> Self {
             let registry = Registry::new(None);
             let connection = ConnectionHandle::default();
-            let credential = Arc::new(credential(&TestIssuer::new().app, NOW));
+            let credential = Arc::new(alice());
             let (registration, _) = registry
                 .add(credential, connection.clone(), None, NOW)
                 .unwrap();

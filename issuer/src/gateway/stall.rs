@@ -94,9 +94,8 @@ mod tests {
     use crate::gateway::Gateway;
     use crate::gateway::open_request::OpenRequest;
     use crate::gateway::registry::Registry;
-    use crate::gateway::tests::credential;
+    use crate::gateway::tests::{NOW, alice, services};
     use crate::memory::SPARED_STALLS;
-    use crate::routes::tests::{NOW, TestIssuer};
     use crate::server::{ConnectionHandle, RemoteAddr};
 
     /// Returns an upload whose only chunk so far has been taken.
@@ -110,7 +109,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn sheds_only_the_upload_that_the_api_server_does_not_take() {
         let registry = Registry::new(None);
-        let credential = Arc::new(credential(&TestIssuer::new().app, NOW));
+        let credential = Arc::new(alice());
         let register = |connection: &ConnectionHandle| {
             let added = registry.add(Arc::clone(&credential), connection.clone(), None, NOW);
             added.unwrap().0
@@ -143,7 +142,7 @@ mod tests {
 
     /// Opens a shell that has switched to `protocol`, and stalls it.
     fn stalled_shell(gateway: &Arc<Gateway>, protocol: &str) -> (OpenRequest, Body) {
-        let credential = Arc::new(credential(&gateway.app, NOW));
+        let credential = Arc::new(alice());
         let registry = &gateway.registry;
         let added = registry.add(credential, ConnectionHandle::default(), None, NOW);
 
@@ -165,7 +164,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn sheds_spdy_shells_last_but_spares_no_more_of_them() {
         let config = kube::Config::new("http://127.0.0.1:1".parse().unwrap());
-        let gateway = Arc::new(Gateway::new(TestIssuer::new().app, &config, 1, None).unwrap());
+        let gateway = Arc::new(Gateway::new(services(), &config, 1, None).unwrap());
         let is_shed =
             |(shell, _): &(OpenRequest, Body)| shell.registration().close_reason().is_some();
 

@@ -108,8 +108,7 @@ mod tests {
 
     use super::*;
     use crate::gateway::registry::{CLOSE_TIMEOUT, Registry};
-    use crate::gateway::tests::credential;
-    use crate::routes::tests::{NOW, TestIssuer};
+    use crate::gateway::tests::{NOW, alice};
     use crate::server::ConnectionHandle;
 
     const JSON: [(&str, &str); 1] = [("content-type", "application/json")];
@@ -133,7 +132,7 @@ mod tests {
         fn after(received: &'static str, headers: &[(&str, &str)]) -> Self {
             let registry = Registry::new(None);
             let connection = ConnectionHandle::default();
-            let credential = Arc::new(credential(&TestIssuer::new().app, NOW));
+            let credential = Arc::new(alice());
             let (registration, _) = registry
                 .add(credential, connection.clone(), None, NOW)
                 .unwrap();

@@ -201,18 +201,6 @@ const ENFORCEMENT: &[&str] = &[
     "telemetry::audit",
     "telemetry::metrics",
 ];
-/// The forbidden imports that remain, each as its module and the first segment of its path.
-const EXCEPTIONS: &[&str] = &[
-    "gateway uses app",
-    "gateway::break_glass uses app",
-    "gateway::limits uses app",
-    "gateway::open_request uses app",
-    "gateway::recording uses config",
-    "gateway::recording::recorder uses config",
-    "gateway::recording::report uses app",
-    "gateway::refusals uses app",
-];
-
 fn is_in(layer: &[&str], path: &ModulePath) -> bool {
     let path = path.join("::") + "::";
     layer
@@ -245,5 +233,5 @@ fn transport_and_enforcement_import_nothing_above_them() {
             }
         }
     }
-    assert_eq!(Vec::from_iter(forbidden), EXCEPTIONS);
+    assert!(forbidden.is_empty(), "{forbidden:#?}");
 }

@@ -3,12 +3,12 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use gatepass_core::flows::credential::{GatewayCredential, Origin};
 use gatepass_recordings::keys::Recipient;
 use gatepass_recordings::storage::Storage;
 use serde::Deserialize;
 
 use crate::config::{InvalidSetting, at_key};
+use crate::gateway::{Only, Recording, RecordingMode};
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -34,69 +34,6 @@ pub struct RecordingSection {
     max_size: Option<String>,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
-struct Only {
-    /// Records shells that are opened with a `sudo` role. Defaults to false.
-    sudo: bool,
-    /// Records shells that are opened with a break-glass certificate. Defaults to false.
-    break_glass: bool,
-    /// Records shells in the pods of these namespaces. Patterns are not supported.
-    namespaces: Vec<String>,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(rename_all = "camelCase")]
-pub(crate) enum RecordingMode {
-    /// The shell is refused or closed.
-    #[default]
-    Required,
-    /// The shell continues, and the recording marks the gap.
-    BestEffort,
-}
-
-/// The active settings for session recording.
-#[derive(Debug)]
-pub struct Recording {
-    pub(crate) storage: Storage,
-    pub(crate) recipients: Vec<Recipient>,
-    /// In bytes.
-    pub(crate) max_size: u64,
-    only: Option<Only>,
-    mode: RecordingMode,
-}
-
-impl Recording {
-    /// Whether this user's shells in `namespace` are recorded. If `namespace` is `None`, returns
-    /// whether they are recorded in at least one namespace.
-    pub(crate) fn applies_to(
-        &self,
-        credential: &GatewayCredential,
-        namespace: Option<&str>,
-    ) -> bool {
-        self.only.as_ref().is_none_or(|only| {
-            let is_selected = match credential.origin {
-                Origin::Login(_) => only.sudo && credential.elevation().is_some(),
-                Origin::Emergency(_) => only.break_glass,
-            };
-            is_selected
-                || (only.namespaces.iter())
-                    .any(|listed| namespace.is_none_or(|name| name == listed))
-        })
-    }
-
-    /// Returns the failure policy for this credential's shells. Break-glass always gets
-    /// `BestEffort`, because the outage that it is used for may also affect the storage.
-    pub(crate) fn mode(&self, credential: &GatewayCredential) -> RecordingMode {
-        match credential.origin {
-            Origin::Login(_) => self.mode,
-            Origin::Emergency(_) => RecordingMode::BestEffort,
-        }
-    }
-}
-
 impl RecordingSection {
     /// Relative paths are resolved against `directory`, which contains the configuration file.
     pub(crate) fn build(
@@ -112,7 +49,7 @@ impl RecordingSection {
             ));
         }
         if let Some(only) = &self.only {
-            only.validate()?;
+            validate_conditions(only)?;
         }
 
         let recipients =
@@ -137,29 +74,26 @@ impl RecordingSection {
     }
 }
 
-impl Only {
-    /// Rejects conditions that can never match, because the operator would otherwise not notice
-    /// that nothing is recorded.
-    fn validate(&self) -> Result<(), InvalidSetting> {
-        if *self == Self::default() {
-            return Err(InvalidSetting::new(
-                "recording.only",
-                "has no condition, so nothing would be recorded: set `sudo`, `breakGlass` or \
+/// Rejects conditions that can never match, because the operator would otherwise not notice
+/// that nothing is recorded.
+fn validate_conditions(only: &Only) -> Result<(), InvalidSetting> {
+    if *only == Only::default() {
+        return Err(InvalidSetting::new(
+            "recording.only",
+            "has no condition, so nothing would be recorded: set `sudo`, `breakGlass` or \
                  `namespaces`, or remove `only` to record all sessions",
-            ));
-        }
+        ));
+    }
 
-        let is_allowed =
-            |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
-        let is_namespace_name =
-            |name: &str| (1..=63).contains(&name.len()) && name.bytes().all(is_allowed);
-        match self.namespaces.iter().find(|name| !is_namespace_name(name)) {
-            Some(name) => Err(InvalidSetting::new(
-                "recording.only.namespaces",
-                format!("{name:?} is not the name of a namespace"),
-            )),
-            None => Ok(()),
-        }
+    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+    let is_namespace_name =
+        |name: &str| (1..=63).contains(&name.len()) && name.bytes().all(is_allowed);
+    match only.namespaces.iter().find(|name| !is_namespace_name(name)) {
+        Some(name) => Err(InvalidSetting::new(
+            "recording.only.namespaces",
+            format!("{name:?} is not the name of a namespace"),
+        )),
+        None => Ok(()),
     }
 }
 

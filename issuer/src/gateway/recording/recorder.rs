@@ -28,9 +28,9 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::budget::Reservation;
 use super::report::{Failure, Reporter, ShellOutcome};
 use super::transcript::Transcript;
-use crate::config::sections::recording::{Recording, RecordingMode};
 use crate::gateway::registry::Registration;
 use crate::gateway::rejection::Rejection;
+use crate::gateway::{Recording, RecordingMode};
 
 /// The size at which a segment is full.
 pub(super) const SEGMENT_LEN: usize = 512 << 10;

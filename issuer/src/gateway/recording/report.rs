@@ -7,7 +7,7 @@ use gatepass_recordings::storage::RecordingId;
 
 use super::Caller;
 use super::budget::Limit;
-use crate::app::App;
+use crate::gateway::Services;
 use crate::gateway::open_request::{MAX_PATH_LEN, audit, new_audit_id};
 use crate::gateway::rejection::Rejection;
 use crate::https::root_cause;
@@ -63,9 +63,9 @@ pub(super) enum ShellOutcome {
 }
 
 pub(super) struct Reporter {
-    /// `App` contains a handle to the audit log. Shutdown waits until all handles are dropped, so
+    /// This contains a handle to the audit log. Shutdown waits until all handles are dropped, so
     /// it also waits for the last segment.
-    app: App,
+    services: Services,
     remote: String,
     username: String,
     path: String,
@@ -76,9 +76,9 @@ pub(super) struct Reporter {
 }
 
 impl Reporter {
-    pub(super) fn new(app: App, caller: &Caller<'_>, path: &str) -> Self {
+    pub(super) fn new(services: Services, caller: &Caller<'_>, path: &str) -> Self {
         Self {
-            app,
+            services,
             remote: caller.remote.to_string(),
             username: caller.credential.identity.username.clone(),
             path: sanitize(path, MAX_PATH_LEN).into_owned(),
@@ -88,11 +88,11 @@ impl Reporter {
     }
 
     pub(super) fn now(&self) -> Timestamp {
-        (self.app.clock)()
+        (self.services.clock)()
     }
 
     pub(super) fn report_start(&self) {
-        self.app.metrics.recording_started();
+        self.services.metrics.recording_started();
     }
 
     /// Writes a segment's hash to the audit log. Call this before the segment is stored, so that
@@ -122,7 +122,7 @@ impl Reporter {
                 | Failure::Size(_)
                 | Failure::Limit(Limit::Replica)
         ) {
-            self.app.metrics.recording_failed(outcome);
+            self.services.metrics.recording_failed(outcome);
         }
 
         let failure = RecordingFailure {
@@ -145,6 +145,12 @@ impl Reporter {
     }
 
     fn audit(&self, event: Event, details: GatewayDetails<'_>) {
-        audit(&self.app, event, &self.request_id, &self.remote, details);
+        audit(
+            &self.services,
+            event,
+            &self.request_id,
+            &self.remote,
+            details,
+        );
     }
 }

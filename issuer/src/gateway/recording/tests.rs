@@ -3,7 +3,6 @@
 
 mod create_only;
 
-use std::path::Path;
 use std::time::Duration;
 
 use age::secrecy::ExposeSecret as _;
@@ -11,7 +10,7 @@ use gatepass_core::flows::credential::AccessDenied;
 use gatepass_core::policy::authorize::DenyReason;
 use gatepass_core::shell::frames::{CLOSE_FRAME, Channel, Decoder};
 use gatepass_recordings::cast::{End, Event, Kind};
-use gatepass_recordings::keys::Identities;
+use gatepass_recordings::keys::{Identities, Recipient};
 use gatepass_recordings::storage::Storage;
 use object_store::memory::InMemory;
 use object_store::throttle::{ThrottleConfig, ThrottledStore};
@@ -23,10 +22,9 @@ use tokio::time::{Instant, sleep, timeout};
 use super::budget::{Limit, Reservation};
 use super::recorder::SEGMENT_LEN;
 use super::*;
-use crate::app::App;
-use crate::config::sections::recording::RecordingSection;
+use crate::gateway::Services;
 use crate::gateway::registry::Registry;
-use crate::routes::tests::{NOW, TestIssuer};
+use crate::gateway::tests::{NOW, alice, services};
 use crate::server::ConnectionHandle;
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -40,19 +38,19 @@ struct Fixture {
     store: Arc<ThrottledStore<InMemory>>,
     identities: Identities,
     id: RecordingId,
-    app: App,
+    services: Services,
     registry: Registry,
 }
 
 impl Fixture {
-    async fn new(mode: RecordingMode, max_size: &str, is_terminal: bool) -> Self {
-        Self::with_options(mode, max_size, is_terminal, None, None).await
+    async fn new(mode: RecordingMode, max_mib: u64, is_terminal: bool) -> Self {
+        Self::with_options(mode, max_mib, is_terminal, None, None).await
     }
 
     /// If `storage` is given, the recorder writes to it instead of the fixture's in-memory `store`.
     async fn with_options(
         mode: RecordingMode,
-        max_size: &str,
+        max_mib: u64,
         is_terminal: bool,
         storage: Option<Storage>,
         reservation: Option<Reservation>,
@@ -66,22 +64,20 @@ impl Fixture {
         let mut identities = Identities::default();
         identities.add_file(file.path()).unwrap();
 
-        let section = json!({
-            "storage": "/unused",
-            "recipients": [key.to_public().to_string()],
-            "maxSize": max_size,
-        });
-        let section: RecordingSection = serde_json::from_value(section).unwrap();
-        let mut settings = section.build(Path::new(""), true).unwrap();
         let store = Arc::new(ThrottledStore::new(
             InMemory::new(),
             ThrottleConfig::default(),
         ));
-        Arc::get_mut(&mut settings).unwrap().storage =
-            storage.unwrap_or_else(|| Storage::new(Arc::clone(&store) as _));
+        let settings = Arc::new(Recording {
+            storage: storage.unwrap_or_else(|| Storage::new(Arc::clone(&store) as _)),
+            recipients: Recipient::parse_all(&[key.to_public().to_string()]).unwrap(),
+            max_size: max_mib << 20,
+            only: None,
+            mode,
+        });
 
-        let (app, id) = (TestIssuer::new().app, RecordingId::new(NOW));
-        let credential = Arc::new(crate::gateway::tests::credential(&app, NOW));
+        let (services, id) = (services(), RecordingId::new(NOW));
+        let credential = Arc::new(alice());
         let registry = Registry::new(None);
         let (registration, _) = registry
             .add(
@@ -98,7 +94,7 @@ impl Fixture {
             remote: ([192, 0, 2, 1], 1234).into(),
         };
         let (reporter, mut header) = (
-            Reporter::new(app.clone(), &caller, "/"),
+            Reporter::new(services.clone(), &caller, "/"),
             Header::new(NOW, Metadata::default()),
         );
         header.metadata.input_recorded = !is_terminal;
@@ -134,7 +130,7 @@ impl Fixture {
             store,
             identities,
             id,
-            app,
+            services,
             registry,
         }
     }
@@ -220,7 +216,10 @@ impl Fixture {
 
     #[track_caller]
     fn assert_failure_metric(&self, outcome: &str) {
-        let metrics = self.app.metrics.render(&self.app.revocations, NOW);
+        let metrics = self
+            .services
+            .metrics
+            .render(&self.services.revocations, NOW);
         let failures = metrics.lines().filter(|line| {
             line.starts_with("gatepass_recording_failures") && !line.ends_with(" 0")
         });
@@ -256,7 +255,7 @@ fn end_event(events: &[Event]) -> End {
 
 #[tokio::test(start_paused = true)]
 async fn records_terminal_output_but_not_keystrokes() {
-    let mut shell = Fixture::new(RecordingMode::Required, "1Mi", true).await;
+    let mut shell = Fixture::new(RecordingMode::Required, 1, true).await;
     shell
         .client_sends(Channel::Resize, br#"{"Width":100,"Height":50}"#)
         .await;
@@ -282,7 +281,7 @@ async fn records_terminal_output_but_not_keystrokes() {
 
 #[tokio::test(start_paused = true)]
 async fn records_input_without_terminal_until_revoked() {
-    let mut shell = Fixture::new(RecordingMode::Required, "1Mi", false).await;
+    let mut shell = Fixture::new(RecordingMode::Required, 1, false).await;
     shell.client_sends(Channel::Stdin, b"ls /x\n").await;
     shell.server_sends(Channel::Stderr, b"not found\n").await;
     let revoked = AccessDenied::Revoked {
@@ -307,7 +306,7 @@ async fn records_input_without_terminal_until_revoked() {
 
 #[tokio::test(start_paused = true)]
 async fn tells_shutdown_from_hang_up() {
-    let mut shell = Fixture::new(RecordingMode::Required, "1Mi", false).await;
+    let mut shell = Fixture::new(RecordingMode::Required, 1, false).await;
     shell.server_sends(Channel::Stdout, b"$ ").await;
     shell.relay.abort();
     let error = end_event(&shell.stored_events(HOUR).await).error;
@@ -316,7 +315,7 @@ async fn tells_shutdown_from_hang_up() {
         "the gateway closed the shell: the replica shut down"
     );
 
-    let mut shell = Fixture::new(RecordingMode::Required, "1Mi", false).await;
+    let mut shell = Fixture::new(RecordingMode::Required, 1, false).await;
     shell
         .client_sends(Channel::Status, br#"{"status":"Success"}"#)
         .await;
@@ -334,7 +333,7 @@ async fn keeps_server_status_if_cancelled_afterwards() {
             Some("no such file"),
         ),
     ] {
-        let mut shell = Fixture::new(RecordingMode::Required, "1Mi", false).await;
+        let mut shell = Fixture::new(RecordingMode::Required, 1, false).await;
         shell
             .server_sends(Channel::Status, status.to_string().as_bytes())
             .await;
@@ -346,14 +345,14 @@ async fn keeps_server_status_if_cancelled_afterwards() {
 
 #[tokio::test(start_paused = true)]
 async fn disconnecting_does_not_hide_a_command() {
-    let mut shell = Fixture::new(RecordingMode::Required, "1Mi", true).await;
+    let mut shell = Fixture::new(RecordingMode::Required, 1, true).await;
     shell.client_sends(Channel::Stdin, b"id\r").await;
     shell.disconnect_then_print(&["id\r\n", "uid=0"]).await;
     let output = event_data(&shell.stored_events(HOUR).await, Kind::Output);
     assert_eq!(output, "recorded\r\nid\r\nuid=0");
 
     // If the container runtime drops the echo, an asciicast marker records that there was input.
-    let mut shell = Fixture::new(RecordingMode::Required, "1Mi", true).await;
+    let mut shell = Fixture::new(RecordingMode::Required, 1, true).await;
     sleep(Duration::from_secs(1)).await;
     shell.client_sends(Channel::Stdin, b"id\r").await;
     shell.disconnect_then_print(&[]).await;
@@ -364,7 +363,7 @@ async fn disconnecting_does_not_hide_a_command() {
 #[tokio::test(start_paused = true)]
 async fn slow_storage_slows_output_down_without_loss() {
     for (mode, delay) in [(RecordingMode::Required, 8), (RecordingMode::BestEffort, 2)] {
-        let mut shell = Fixture::new(mode, "1Gi", false).await;
+        let mut shell = Fixture::new(mode, 1024, false).await;
         shell.delay_writes(Duration::from_secs(delay));
         let (output, status) = shell.run_to_end(2 * MIB).await;
         assert_eq!((output.len(), &*status), (2 * MIB, ""));
@@ -374,7 +373,7 @@ async fn slow_storage_slows_output_down_without_loss() {
 
 #[tokio::test(start_paused = true)]
 async fn required_mode_pauses_then_closes_when_storage_hangs() {
-    let mut shell = Fixture::new(RecordingMode::Required, "1Gi", false).await;
+    let mut shell = Fixture::new(RecordingMode::Required, 1024, false).await;
     shell.delay_writes(HOUR);
     shell.client_sends(Channel::Stdin, b"first").await;
     sleep(Duration::from_secs(6)).await;
@@ -404,7 +403,7 @@ async fn required_mode_pauses_then_closes_when_storage_hangs() {
 
 #[tokio::test(start_paused = true)]
 async fn best_effort_mode_continues_and_marks_gap() {
-    let mut shell = Fixture::new(RecordingMode::BestEffort, "1Gi", false).await;
+    let mut shell = Fixture::new(RecordingMode::BestEffort, 1024, false).await;
     shell.delay_writes(HOUR);
     let started = Instant::now();
     let (output, status) = shell.run_to_end(3 * MIB).await;
@@ -424,7 +423,7 @@ async fn best_effort_mode_continues_and_marks_gap() {
 
 #[tokio::test(start_paused = true)]
 async fn required_mode_closes_shell_at_size_limit() {
-    let mut shell = Fixture::new(RecordingMode::Required, "1Mi", false).await;
+    let mut shell = Fixture::new(RecordingMode::Required, 1, false).await;
     let (output, status) = shell.run_to_end(2 * MIB).await;
     assert!(status.contains("recording.maxSize") && output.len() < MIB + (64 << 10));
     assert!(event_data(&shell.stored_events(HOUR).await, Kind::Output) == output);
@@ -433,7 +432,7 @@ async fn required_mode_closes_shell_at_size_limit() {
 
 #[tokio::test(start_paused = true)]
 async fn best_effort_mode_leaves_gap_at_size_limit() {
-    let mut shell = Fixture::new(RecordingMode::BestEffort, "1Mi", false).await;
+    let mut shell = Fixture::new(RecordingMode::BestEffort, 1, false).await;
     assert_eq!(shell.run_to_end(2 * MIB).await.0.len(), 2 * MIB);
     let events = shell.stored_events(HOUR).await;
     assert!(event_data(&events, Kind::Marker).contains("recording.maxSize"));
@@ -444,7 +443,7 @@ async fn best_effort_mode_leaves_gap_at_size_limit() {
 #[tokio::test(start_paused = true)]
 async fn undecodable_input_closes_shell_in_both_modes() {
     for mode in [RecordingMode::Required, RecordingMode::BestEffort] {
-        let mut shell = Fixture::new(mode, "1Mi", false).await;
+        let mut shell = Fixture::new(mode, 1, false).await;
         // RFC 6455 reads this as one resize message. Kubernetes passes the second fragment to
         // stdin.
         let fragments = [0x02, 1, 4, 0x80, 3, 0, b'l', b's'];
@@ -468,7 +467,7 @@ async fn closed_shell_keeps_memory_only_for_unstored_data() {
             .collect();
         let mut shell = Fixture::with_options(
             RecordingMode::BestEffort,
-            "1Gi",
+            1024,
             false,
             None,
             reservations.pop(),

@@ -129,7 +129,8 @@ impl GatewayFixture {
         let api_server = routes(&issuer.app).fallback(echo);
         tokio::spawn(async { axum::serve(listener, api_server).await });
         let config = kube::Config::new(url.parse().unwrap());
-        let gateway = Gateway::new(issuer.app.clone(), &config, max_connections, None).unwrap();
+        let gateway =
+            Gateway::new(issuer.app.for_gateway(), &config, max_connections, None).unwrap();
         let outcome = issuer.exchange(&ExchangeRequest::new()).await;
         let gateway_token = outcome.assert_issued()["pass"].as_str().unwrap().to_owned();
         Self {
@@ -144,8 +145,13 @@ impl GatewayFixture {
     /// Replaces the gateway with one that has other settings for the API server.
     fn change_client_config(&mut self, change: impl FnOnce(&mut kube::Config)) {
         change(&mut self.client_config);
-        let app = self.issuer.app.clone();
-        let gateway = Gateway::new(app, &self.client_config, MAX_CONNECTIONS, None);
+        let app = &self.issuer.app;
+        let gateway = Gateway::new(
+            app.for_gateway(),
+            &self.client_config,
+            MAX_CONNECTIONS,
+            None,
+        );
         self.gateway = Arc::new(gateway.unwrap());
     }
 

@@ -19,7 +19,7 @@ use object_store::client::{
 use tokio::time::sleep;
 
 use super::{Fixture, HOUR};
-use crate::config::sections::recording::RecordingMode;
+use crate::gateway::RecordingMode;
 
 /// Replaces the S3 client's transport, so that no socket is opened and the clock can stay paused.
 #[derive(Clone, Debug, Default)]
@@ -51,7 +51,7 @@ impl Bucket {
             .with_secret_access_key("secret")
             .with_http_connector(self.clone());
         let storage = Storage::new(Arc::new(client.build().unwrap()));
-        let shell = Fixture::with_options(mode, "1Mi", false, Some(storage), None).await;
+        let shell = Fixture::with_options(mode, 1, false, Some(storage), None).await;
         sleep(HOUR).await;
         shell
     }

@@ -139,6 +139,33 @@ async fn known_revocation_applies_with_an_old_cache() {
 }
 
 #[tokio::test]
+async fn reports_the_use_of_a_revoked_certificate() {
+    let emergency = Emergency::open().await;
+    let app = &emergency.fixture.issuer.app;
+    let certificate = emergency.connection.certificate().unwrap();
+    let credential = app
+        .config
+        .load()
+        .cluster
+        .authenticate_certificate(certificate);
+    let spec = json!({"target": {"credentialId": credential.unwrap().credential_id}});
+    let spec = serde_json::from_value(spec).unwrap();
+    let revocation = ValidRevocation::new(&spec, Some(NOW)).unwrap();
+    app.revocations
+        .update(|view| view.insert("session", &revocation));
+
+    assert_eq!(emergency.watch(&[]).await.status(), 403);
+
+    let metrics = app.metrics.render(&app.revocations, NOW);
+    for finding in ["break-glass-used", "known-bad-credential"] {
+        assert!(
+            metrics.contains(&format!("\"{finding}\"}} 1\n")),
+            "{metrics}"
+        );
+    }
+}
+
+#[tokio::test]
 async fn emergency_session_expires_with_an_old_cache() {
     let emergency = Emergency::open().await;
     emergency.disconnect_watch();

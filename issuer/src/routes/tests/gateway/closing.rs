@@ -68,7 +68,7 @@ impl Listener {
         }
 
         let app = fixture.issuer.app.clone();
-        let gateway = Gateway::new(app.clone(), &fixture.client_config, 8, Some(MAX_AGE));
+        let gateway = Gateway::new(app.for_gateway(), &fixture.client_config, 8, Some(MAX_AGE));
         fixture.gateway = Arc::new(gateway.unwrap());
 
         let limits = Limits {

@@ -6,7 +6,9 @@ use std::os::unix::fs::PermissionsExt as _;
 
 use data_encoding::BASE64URL_NOPAD;
 use gatepass_algorithm::KeyAlgorithm::{EcdsaP256, EcdsaP384};
-use gatepass_core::flows::credential::{CredentialError, CredentialIds};
+use gatepass_core::flows::credential::{
+    AccessDenied, CredentialError, CredentialIds, Login, Origin,
+};
 use gatepass_core::policy::revocation::ValidRevocation;
 use gatepass_core::token::marker::MacDomain;
 
@@ -796,4 +798,53 @@ async fn assert_rotation_fails_no_request(fixture: &GatewayFixture, algorithm: K
             }
         }
     }
+}
+
+#[tokio::test]
+async fn denies_expired_access_or_removed_provider() {
+    let fixture = GatewayFixture::new().await;
+    let app = &fixture.issuer.app;
+    let cluster = Arc::clone(&app.config.load().cluster);
+    let authorize = |change: &dyn Fn(&mut Login)| {
+        let mut credential = cluster.authenticate_token(&fixture.gateway_token).unwrap();
+        if let Origin::Login(login) = &mut credential.origin {
+            change(login);
+        }
+        cluster.authorize(&credential, &app.revocations, NOW)
+    };
+    let aged = |seconds: i64| authorize(&|login| login.login_time = NOW.add_seconds(-seconds));
+    assert_eq!(aged(12 * 3600 - 1), Ok(()));
+    assert_eq!(aged(12 * 3600), Err(AccessDenied::SessionExpired));
+    let scope = |until: Timestamp| {
+        json!({
+            "purpose": {"by": "claude", "until": until},
+            "session": "a-b",
+        })
+    };
+    let lent =
+        |until| authorize(&|login| login.scope = serde_json::from_value(scope(until)).unwrap());
+    assert_eq!(lent(NOW.add_seconds(1)), Ok(()));
+    assert_eq!(lent(NOW), Err(CredentialError::ScopeExpired.into()));
+    let removed = authorize(&|login| login.provider = "https://removed.test".into());
+    assert_eq!(removed, Err(AccessDenied::ProviderRemoved));
+}
+
+#[tokio::test]
+async fn connection_verifies_its_token_once_for_each_configuration() {
+    let fixture = GatewayFixture::new().await;
+    let request = Request::get("/api")
+        .header("authorization", format!("Bearer {}", fixture.gateway_token))
+        .extension(connection_with_key(Some(&fixture.key_id)))
+        .extension(RemoteAddr(([192, 0, 2, 1], 1).into()));
+    let (head, ()) = request.body(()).unwrap().into_parts();
+    let authenticate = || {
+        let source = CredentialSource::TokenOrCertificate;
+        fixture.gateway.authenticate(&head, source).unwrap()
+    };
+
+    let first = authenticate();
+    assert!(Arc::ptr_eq(&first, &authenticate()));
+
+    fixture.issuer.reload(|yaml| yaml);
+    assert!(!Arc::ptr_eq(&first, &authenticate()));
 }

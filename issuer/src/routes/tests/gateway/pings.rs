@@ -62,7 +62,12 @@ async fn first_stream_ends_when_the_api_server_hangs() {
         "/api/v1/namespaces/shop/pods/web/log?follow=true",
     ] {
         let (config, running) = start_api_server().await;
-        let gateway = Gateway::new(fixture.issuer.app.clone(), &config, MAX_CONNECTIONS, None);
+        let gateway = Gateway::new(
+            fixture.issuer.app.for_gateway(),
+            &config,
+            MAX_CONNECTIONS,
+            None,
+        );
         fixture.gateway = Arc::new(gateway.unwrap());
         let response = fixture.start_request(Request::get(path), &[]).await;
         assert_eq!(response.status(), StatusCode::OK);

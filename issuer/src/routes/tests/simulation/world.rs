@@ -167,7 +167,7 @@ impl Process {
             Arc::clone(clock),
         );
         let gateway = Gateway::with_api_server(
-            app.clone(),
+            app.for_gateway(),
             ApiServer::fake(|_| endless_response()),
             1000,
             None,

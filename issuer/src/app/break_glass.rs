@@ -10,7 +10,7 @@ use gatepass_core::flows::credential::GatewayCredential;
 use gatepass_core::policy::detection::{Analysis, Event, Finding};
 use gatepass_core::timestamp::Timestamp;
 
-use crate::app::App;
+use super::App;
 
 /// Reports the finding `break-glass-used`, and also `known-bad-credential` if the certificate is
 /// revoked. Each finding is reported once per certificate.
