@@ -14,13 +14,12 @@
 //! | `access_review` | asks the API server about permissions |
 //! | `headers` | header filtering and the impersonation headers |
 //! | `registry` | tracks, limits and closes open requests |
-//! | `stall` | times bodies that nobody reads |
+//! | `response_body` | streams a response, and times how long its client leaves it unread |
 //! | `ending` | decides how a closed request ends |
 //! | `shell_closer`, `watch_closer` | tells the user why a shell or a watch is closed |
 //! | `open_request`, `refusals` | audit records and metrics |
 //! | `limits` | tells operators that a limit was reached |
 //! | `recording` | records `exec` and `attach` |
-//! | `upload` | tells a client's failed upload from a failure of the API server |
 //! | `rejection` | errors in the form that kubectl displays |
 
 mod access_review;
@@ -37,11 +36,10 @@ mod recording;
 mod refusals;
 mod registry;
 mod rejection;
+mod response_body;
 mod services;
 mod settings;
 mod shell_closer;
-mod stall;
-mod upload;
 mod watch_closer;
 
 use std::error::Error;
@@ -50,7 +48,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use axum::body::Body;
 use axum::extract::Request;
 use axum::http::Extensions;
 use axum::http::header::UPGRADE;
@@ -63,8 +60,8 @@ use gatepass_core::encoding::escape::sanitize;
 use gatepass_core::flows::credential::{GatewayCredential, Origin};
 use gatepass_core::policy::request_info::{DecodedPath, RequestInfo};
 use gatepass_core::timestamp::Timestamp;
+use gatepass_http::causes;
 pub(crate) use headers::websocket_accept;
-use http_body_util::BodyExt as _;
 use open_request::{MAX_PATH_LEN, OpenRequest};
 use pipeline::Pipeline;
 use refusals::{Attempt, RefusalLog};
@@ -184,7 +181,7 @@ impl Gateway {
     ) -> Result<Response, Rejection> {
         let (head, body) = request.into_parts();
         let credential = self.authenticate(&head, source)?;
-        let request = Request::from_parts(head, body);
+        let mut request = Request::from_parts(head, body);
         let (connection, remote) = peer(request.extensions())?;
 
         let method = request.method().clone();
@@ -204,7 +201,7 @@ impl Gateway {
             .inspect_err(|rejection| limits::report(&self.services, &credential, rejection))?;
         let open_request =
             OpenRequest::new(Arc::clone(&self), registration, &request, &info, remote);
-        let request = request.map(|body| stall::time_upload(body, open_request.registration()));
+        open_request.registration().time_upload(&mut request);
 
         let pipeline = Pipeline {
             gateway: &self,
@@ -430,7 +427,7 @@ fn peer(extensions: &Extensions) -> Result<(Connection, RemoteAddr), Rejection> 
 }
 
 fn upstream_failure(error: &(dyn Error + 'static), is_safe: bool) -> Rejection {
-    if upload::was_interrupted(error) {
+    if was_upload_interrupted(error) {
         return Rejection::incomplete_body();
     }
     tracing::warn!(error = error_chain(error), "the API server did not respond");
@@ -443,15 +440,11 @@ fn upstream_failure(error: &(dyn Error + 'static), is_safe: bool) -> Rejection {
     }
 }
 
-/// Streams the response to the client without buffering it. `guard` is dropped when the body ends.
-fn stream_response(mut response: Response, guard: impl Send + 'static) -> Response {
-    headers::filter_response(response.headers_mut());
-    response.map(|body| {
-        Body::new(body.map_frame(move |frame| {
-            let _guard = &guard;
-            frame
-        }))
-    })
+/// Whether a request to the API server failed because its body could not be read from the client.
+/// Unlike a failure of the API server, that raises no alert.
+fn was_upload_interrupted(error: &(dyn Error + 'static)) -> bool {
+    // On the way to the API server, only the request's body has errors of this type.
+    causes(error).any(|cause| cause.is::<axum::Error>())
 }
 
 #[cfg(test)]

@@ -20,6 +20,7 @@
 //! | [`revocations`] | the view and the writer of revocations |
 //! | [`kubernetes`], [`oidc`] | clients for the API server and for identity providers |
 //! | [`server`] | listeners, TLS, connection limits and graceful shutdown |
+//! | `upload` | follows a request's body from the client to its reader |
 //! | `memory` | chooses what to shed near the memory limit |
 //! | `detached` | runs work that outlives its request |
 //! | [`workers`] | the threads that serve client connections |
@@ -48,4 +49,5 @@ pub mod server;
 pub mod store;
 mod sync;
 pub mod telemetry;
+mod upload;
 pub mod workers;

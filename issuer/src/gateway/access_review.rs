@@ -8,7 +8,7 @@ use http_body_util::BodyExt as _;
 use serde_json::{Value, json};
 
 use super::rejection::Rejection;
-use super::{headers, upload};
+use super::{headers, was_upload_interrupted};
 use crate::kubernetes::api_server::{ApiServer, effective_minor};
 
 pub(super) const SELF_ACCESS_REVIEWS: &str =
@@ -125,7 +125,7 @@ async fn fetch_json(
 
     let response = match api_server.send(request).await {
         Ok(response) => response,
-        Err(error) if upload::was_interrupted(&*error) => return Err(Rejection::incomplete_body()),
+        Err(error) if was_upload_interrupted(&*error) => return Err(Rejection::incomplete_body()),
         Err(_) => return Err(Rejection::unreachable()),
     };
     let status = response.status();

@@ -2,6 +2,7 @@
 //! describes the whole path.
 
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -22,13 +23,14 @@ use tokio_util::io::InspectReader;
 
 use super::impersonation::Impersonation;
 use super::open_request::OpenRequest;
-use super::upload::Upload;
+use super::response_body::stream_response;
 use super::{
     CredentialSource, Gateway, REVIEW_TIMEOUT, Rejection, cookie, delegation, headers, recording,
-    shell_closer, stall, stream_response, upstream_failure, watch_closer, with_review_timeout,
+    shell_closer, upstream_failure, watch_closer, with_review_timeout,
 };
 use crate::kubernetes::api_server::{AllowMultiplexing, NoDeadline, batched};
 use crate::server::Connection;
+use crate::upload::Upload;
 
 pub(super) struct Pipeline<'a> {
     pub(super) gateway: &'a Gateway,
@@ -44,7 +46,7 @@ impl Pipeline<'_> {
     /// answers it itself.
     pub(super) async fn serve(
         &self,
-        request: Request,
+        mut request: Request,
         mut open_request: OpenRequest,
     ) -> Result<Response, Rejection> {
         let gateway = self.gateway;
@@ -62,7 +64,7 @@ impl Pipeline<'_> {
             }
 
             if delegation::is_access_review(&self.info) {
-                let (request, upload) = Upload::track(request);
+                let upload = Upload::of(&mut request);
                 let review = delegation::review_access(delegation, api_server, credential, request);
                 return self.answer(review, &upload).await;
             }
@@ -91,7 +93,7 @@ impl Pipeline<'_> {
 
         if impersonation.is_service_account_review(&self.info)? {
             open_request.mark_forwarded(Some(impersonation.user.clone()));
-            let (request, upload) = Upload::track(request);
+            let upload = Upload::of(&mut request);
             let review = impersonation.review_service_account(api_server, credential, request);
             let response = self.answer(review, &upload).await?;
             open_request.record_status(response.status());
@@ -135,7 +137,9 @@ impl Pipeline<'_> {
     ) -> Result<Response, Rejection> {
         self.gateway.services.metrics.gateway_response(None);
 
-        match timeout(REVIEW_TIMEOUT, review).await {
+        // The review must outlive the match, because an upload without a reader waits for nobody.
+        let mut review = pin!(review);
+        match timeout(REVIEW_TIMEOUT, &mut review).await {
             Ok(result) => result,
             Err(_) if upload.is_waiting_for_client() => Err(Rejection::incomplete_body()),
             Err(_) => Err(Rejection::review_timed_out()),
@@ -189,8 +193,7 @@ impl Pipeline<'_> {
         } else if self.info.is_watch() {
             response = watch_closer::explain_closing(response, open_request.registration());
         }
-        let response = response.map(|body| stall::time_response(body, open_request.registration()));
-        Ok(stream_response(response, (open_request, permit)))
+        Ok(stream_response(response, open_request, permit))
     }
 
     /// Forwards cookies only to a pod or Service, and never those of a dashboard, which contain its

@@ -40,8 +40,9 @@ use tokio_util::io::InspectReader;
 use super::open_request::OpenRequest;
 use super::registry::Registration;
 use super::rejection::Rejection;
+use super::response_body::stream_response;
 use super::settings::{Recording, RecordingMode};
-use super::{Gateway, shell_closer, stream_response, with_review_timeout};
+use super::{Gateway, shell_closer, with_review_timeout};
 use crate::server::Connection;
 
 /// The sender of a request that the gateway is about to forward.
@@ -231,7 +232,7 @@ impl RecordedSession {
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
             recorder.abandon(response.status());
             let Some(accept_key) = accept_key else {
-                return Ok(stream_response(response, open_request));
+                return Ok(stream_response(response, open_request, None));
             };
             connection.set_tunnel(Box::pin(async move {
                 let _guard = open_request;

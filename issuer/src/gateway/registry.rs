@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
+use axum::extract::Request;
 use axum::http::HeaderMap;
 use gatepass_core::flows::credential::{AccessDenied, GatewayCredential, Origin};
 use gatepass_core::timestamp::Timestamp;
@@ -19,6 +20,7 @@ use crate::memory::{self, MemoryUse, Stopwatch};
 use crate::server::{ConnectionHandle, UserSlot};
 use crate::sync::lock;
 use crate::telemetry::activity::OpenPaths;
+use crate::upload::{Upload, is_small};
 
 /// Maximum number of open requests per user. The same limit applies to a user's connections. An IDE
 /// keeps about a hundred requests open.
@@ -77,8 +79,8 @@ pub(super) struct Registration {
     closed: OnceLock<(CloseReason, Instant)>,
     /// See [`Self::until_closed`].
     closing: Notify,
-    /// Runs while the API server does not take the next chunk of the request's body.
-    pub(super) upload_wait: Stopwatch,
+    /// See [`Self::time_upload`].
+    upload: OnceLock<Upload>,
     /// Runs while the client does not take the next chunk of the response.
     pub(super) response_wait: Stopwatch,
 }
@@ -171,7 +173,7 @@ impl Registry {
             }),
             closed: OnceLock::new(),
             closing: Notify::new(),
-            upload_wait: Stopwatch::default(),
+            upload: OnceLock::new(),
             response_wait: Stopwatch::default(),
         });
         groups[index].requests.push(Arc::clone(&registration));
@@ -360,6 +362,13 @@ impl Registration {
         Ok(headers)
     }
 
+    /// Counts the request as stalled while the API server does not take the next chunk of its body.
+    pub(super) fn time_upload(&self, request: &mut Request) {
+        if !is_small(request.body()) {
+            self.upload.get_or_init(|| Upload::of(request));
+        }
+    }
+
     /// Records that the API server has responded. From now on, the request can be stopped only by
     /// aborting it.
     pub(super) fn mark_responded(&self) {
@@ -402,7 +411,8 @@ impl Registration {
     fn stall(&self, now: Instant) -> Duration {
         let response_wait = self.response_wait.elapsed(now);
         let response_stall = self.connection.response_stall(response_wait, now);
-        response_stall.max(self.upload_wait.elapsed(now))
+        let upload_stall = self.upload.get().map(|upload| upload.stall(now));
+        response_stall.max(upload_stall.unwrap_or_default())
     }
 
     /// Why the gateway has closed the request, if it has. The reason is set before the request is

@@ -1,6 +1,8 @@
 //! Fixtures for the gateway's unit tests. Requests are tested through the issuer's router, in
 //! `issuer/src/routes/tests/gateway/`.
 
+mod stalls;
+
 use gatepass_core::cluster::{Lifetimes, Replicas, TrustedKeys};
 use gatepass_core::policy::revocation::{Mode, RevocationCache};
 use gatepass_core::token::marker::{MacDomain, MarkerKey, MarkerKeys};

@@ -34,7 +34,7 @@ use gatepass_http::connector::proxy_from_environment;
 use gatepass_http::{CONNECT_TIMEOUT, causes, tls};
 use hyper_util::client::legacy as client;
 use impersonation::ImpersonationHeaders;
-pub(crate) use input::{Input, is_small};
+pub(crate) use input::Input;
 use k8s_openapi::apimachinery::pkg::version::Info;
 use kube::Config;
 use kube::client::ConfigExt as _;

@@ -273,11 +273,16 @@ impl ActiveConnection {
             return Ok(finish(response, clock));
         }
 
-        let (request, unread_body) = UnreadBody::track(request);
+        let mut request = request.map(Body::new);
+        let unread_body = UnreadBody::track(&mut request);
         let mut response = self.route(request).await?;
 
+        let has_body_ended = async || match unread_body {
+            Some(body) => body.discard(&self.handler.stopping).await,
+            None => true,
+        };
         let stays_open = response.status() == StatusCode::SWITCHING_PROTOCOLS
-            || (unread_body.discard(&self.handler.stopping).await && self.is_reusable());
+            || (has_body_ended().await && self.is_reusable());
         if !stays_open {
             response
                 .headers_mut()

@@ -183,6 +183,7 @@ const TRANSPORT: &[&str] = &[
     "memory",
     "server",
     "sync",
+    "upload",
     "workers",
 ];
 /// The modules that apply the core's decisions. They may import only each other and the transport.

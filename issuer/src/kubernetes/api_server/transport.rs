@@ -27,9 +27,9 @@ use tokio::time::timeout;
 use tower::BoxError;
 
 use super::dedicated::Http1Pool;
-use super::input;
 use super::multiplex::{self, Http2Pool};
 use super::tcp::USER_TIMEOUT;
+use crate::upload::is_small;
 
 /// How long a read waits for response headers before it is sent once more. By default, a working
 /// API server responds within 60 seconds, if only with a timeout.
@@ -111,7 +111,7 @@ fn pod_may_stop_reading(request: &Request<Body>) -> bool {
         return true;
     }
 
-    !input::is_small(request.body()) && has_no_deadline(request)
+    !is_small(request.body()) && has_no_deadline(request)
 }
 
 fn has_no_deadline(request: &Request<Body>) -> bool {

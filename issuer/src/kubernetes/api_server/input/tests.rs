@@ -1,5 +1,7 @@
+use std::io;
 use std::time::Duration;
 
+use axum::body::HttpBody as _;
 use futures_util::{StreamExt as _, stream};
 use http_body_util::BodyExt as _;
 use tokio::io::{AsyncWriteExt as _, copy, sink};
