@@ -426,11 +426,30 @@ fn peer(extensions: &Extensions) -> Result<(Connection, RemoteAddr), Rejection> 
     })
 }
 
-fn upstream_failure(error: &(dyn Error + 'static), is_safe: bool) -> Rejection {
+/// What the log says about a request that was sent to the API server.
+struct SentRequest<'a> {
+    user: &'a str,
+    /// Without the query, which can hold a command or a secret.
+    path: &'a str,
+    /// The gateway chooses the ID only for an upgrade. It learns the others from the response.
+    audit_id: Option<&'a str>,
+}
+
+fn upstream_failure(
+    error: &(dyn Error + 'static),
+    request: &SentRequest<'_>,
+    is_safe: bool,
+) -> Rejection {
     if was_upload_interrupted(error) {
         return Rejection::incomplete_body();
     }
-    tracing::warn!(error = error_chain(error), "the API server did not respond");
+    tracing::warn!(
+        error = error_chain(error),
+        user = request.user,
+        audit_id = request.audit_id,
+        path = &*sanitize(request.path, MAX_PATH_LEN),
+        "the API server did not respond"
+    );
 
     let rejection = Rejection::unreachable();
     if is_safe || was_not_sent(error) {

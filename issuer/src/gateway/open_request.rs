@@ -19,8 +19,8 @@ use super::ending::CloseReason;
 use super::headers::AUDIT_ID;
 use super::refusals::Attempt;
 use super::registry::Registration;
-use super::{Gateway, Rejection, Services};
-use crate::kubernetes::api_server::Input;
+use super::{Gateway, Rejection, SentRequest, Services};
+use crate::kubernetes::api_server::{Input, Repeated};
 use crate::server::RemoteAddr;
 use crate::telemetry::audit::{
     AuthMethod, Closed, Event, GatewayDetails, GatewayRead, GatewayRequest, PodAccess, Record,
@@ -147,6 +147,14 @@ impl OpenRequest {
         }
     }
 
+    pub(super) fn for_log(&self) -> SentRequest<'_> {
+        SentRequest {
+            user: &self.registration.credential.identity.username,
+            path: &self.path,
+            audit_id: (!self.audit_id.is_empty()).then_some(&self.audit_id),
+        }
+    }
+
     /// Records the status of a response that the gateway has built from access reviews.
     pub(super) fn record_status(&mut self, status: StatusCode) {
         self.status = Some(status);
@@ -162,6 +170,20 @@ impl OpenRequest {
                 .get(AUDIT_ID)
                 .and_then(|id| id.to_str().ok());
             id.unwrap_or_default().clone_into(&mut self.audit_id);
+        }
+
+        if response.extensions().get::<Repeated>().is_some() {
+            let SentRequest {
+                user,
+                path,
+                audit_id,
+            } = self.for_log();
+            tracing::warn!(
+                user,
+                audit_id,
+                path,
+                "a user's read was sent to the API server twice"
+            );
         }
 
         let status = *self.status.insert(response.status());

@@ -25,8 +25,8 @@ use super::impersonation::Impersonation;
 use super::open_request::OpenRequest;
 use super::response_body::stream_response;
 use super::{
-    CredentialSource, Gateway, REVIEW_TIMEOUT, Rejection, cookie, delegation, headers, recording,
-    shell_closer, upstream_failure, watch_closer, with_review_timeout,
+    CredentialSource, Gateway, REVIEW_TIMEOUT, Rejection, SentRequest, cookie, delegation, headers,
+    recording, shell_closer, upstream_failure, watch_closer, with_review_timeout,
 };
 use crate::kubernetes::api_server::{AllowMultiplexing, NoDeadline, batched};
 use crate::server::Connection;
@@ -172,7 +172,7 @@ impl Pipeline<'_> {
 
         let permit = self.choose_connection(&mut request, &open_request);
         let client_io = hyper::upgrade::on(&mut request);
-        let mut response = self.send(request).await?;
+        let mut response = self.send(request, open_request.for_log()).await?;
 
         if response.status() == StatusCode::FORBIDDEN && acts_as_self {
             let roles = &self.gateway.services.cluster().roles;
@@ -229,7 +229,11 @@ impl Pipeline<'_> {
         None
     }
 
-    async fn send(&self, mut request: Request) -> Result<Response, Rejection> {
+    async fn send(
+        &self,
+        mut request: Request,
+        sent: SentRequest<'_>,
+    ) -> Result<Response, Rejection> {
         let api_server = &self.gateway.api_server;
         let is_safe = request.method().is_safe();
         *request.version_mut() = Version::HTTP_11;
@@ -238,7 +242,7 @@ impl Pipeline<'_> {
         }
 
         let result = api_server.send(request).await;
-        let response = result.map_err(|error| upstream_failure(&*error, is_safe))?;
+        let response = result.map_err(|error| upstream_failure(&*error, &sent, is_safe))?;
 
         // If the API server rejected the issuer's own token, forwarding the 401 would make
         // client-go rerun the plugin repeatedly. Any other 401 comes from a pod, a kubelet or an

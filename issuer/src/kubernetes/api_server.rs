@@ -51,8 +51,8 @@ use tcp::HANDSHAKE_TIMEOUT;
 use token::TokenFile;
 use tower::util::{BoxCloneSyncService, option_layer};
 use tower::{BoxError, Layer as _, ServiceExt as _, service_fn};
-pub(crate) use transport::NoDeadline;
 use transport::Transport;
+pub(crate) use transport::{NoDeadline, Repeated};
 use url::Url;
 
 /// An HTTP client for the API server that authenticates with the configured credentials.

@@ -17,7 +17,7 @@ use serde_json::Value;
 use super::Caller;
 use crate::gateway::open_request::is_websocket;
 use crate::gateway::rejection::Rejection;
-use crate::gateway::{headers, upstream_failure};
+use crate::gateway::{SentRequest, headers, upstream_failure};
 use crate::kubernetes::api_server::ApiServer;
 
 /// `v5.channel.k8s.io`, the WebSocket subprotocol that kubectl uses.
@@ -85,9 +85,15 @@ async fn send_as_caller(
         caller.identity.clone(),
         caller.remote,
     );
-    (*request.method_mut(), *request.uri_mut()) = (method, uri);
+    (*request.method_mut(), *request.uri_mut()) = (method, uri.clone());
+
+    let sent = SentRequest {
+        user: &caller.credential.identity.username,
+        path: uri.path(),
+        audit_id: None,
+    };
     let response = api_server.send(request).await;
-    response.map_err(|error| upstream_failure(&*error, true))
+    response.map_err(|error| upstream_failure(&*error, &sent, true))
 }
 
 /// Edits a handshake to remove the subprotocols and extensions that the recorder cannot decode.

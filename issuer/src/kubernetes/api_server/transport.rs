@@ -41,6 +41,10 @@ type Outcome = Result<Response<Body>, BoxError>;
 #[derive(Clone, Copy)]
 pub(crate) struct NoDeadline;
 
+/// Marks the response to a read that was sent twice, for a caller that knows whose read it was.
+#[derive(Clone, Copy)]
+pub(crate) struct Repeated;
+
 pub(super) struct Transport {
     pub(super) http1: Http1Pool,
     http2: Http2Pool,
@@ -86,7 +90,8 @@ impl Transport {
             .http1
             .send_on_new_connection(head.map(|()| Body::empty()));
         let second = pin!(receive(second));
-        let (response, _) = select_ok([Either::Left(first), Either::Right(second)]).await?;
+        let (mut response, _) = select_ok([Either::Left(first), Either::Right(second)]).await?;
+        response.extensions_mut().insert(Repeated);
         Ok(response)
     }
 

@@ -198,7 +198,11 @@ async fn repeats_a_read_as_the_same_user_on_a_new_connection() {
     assert_eq!(second.request.uri(), first.request.uri());
     assert_eq!(second.request.headers(), first.request.headers());
     second.respond("second");
-    assert_eq!(text(call).await, "second");
+
+    let response = unless_hung(call).await.unwrap().unwrap();
+    assert!(response.extensions().get::<Repeated>().is_some());
+    let body = axum::body::to_bytes(response.into_body(), 100).await;
+    assert_eq!(body.unwrap(), "second");
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,6 +1,8 @@
 //! What clients receive while the API server fails.
 
 use super::*;
+use crate::kubernetes::api_server::{ApiServer, Repeated};
+use crate::telemetry::log::capture::CapturedLog;
 
 #[tokio::test]
 async fn returns_503_if_api_server_rejects_issuer_credentials() {
@@ -120,4 +122,48 @@ async fn forwards_nothing_while_impersonation_is_lost() {
 
     fixture.gateway.set_impersonation_lost(false);
     assert_eq!(fixture.list_pods(&[]).await.0, 200);
+}
+
+#[tokio::test]
+async fn logs_the_user_and_the_path_of_a_failed_request() {
+    let disconnects = async || -> () { panic!("the API server closes the connection") };
+    let routes = |_: &App| Router::new().route("/api/v1/pods", get(disconnects));
+    let fixture = GatewayFixture::with_api_routes(routes).await;
+    let log = CapturedLog::start();
+
+    let request = Request::get("/api/v1/pods?labelSelector=private");
+    let upgrade = [("connection", "upgrade"), ("upgrade", "websocket")];
+    fixture.start_request(request, &upgrade).await;
+
+    let log = log.text();
+    for part in [
+        "did not respond",
+        "idp:alice",
+        "\"/api/v1/pods\"",
+        "audit_id",
+    ] {
+        assert!(log.contains(part), "{log}");
+    }
+    assert!(!log.contains("private"), "{log}");
+}
+
+#[tokio::test]
+async fn logs_the_user_and_the_audit_id_of_a_repeated_read() {
+    let mut fixture = GatewayFixture::new().await;
+    let api_server = ApiServer::fake(|_| {
+        let response = Response::builder()
+            .header("audit-id", "id-1")
+            .extension(Repeated);
+        response.body(Body::empty()).unwrap()
+    });
+    let services = fixture.issuer.app.for_gateway();
+    fixture.gateway = Arc::new(Gateway::with_api_server(services, api_server, 1, None));
+    let log = CapturedLog::start();
+
+    fixture.list_pods(&[]).await;
+
+    let log = log.text();
+    for part in ["twice", "idp:alice", "/pods", "id-1"] {
+        assert!(log.contains(part), "{log}");
+    }
 }
