@@ -6,7 +6,6 @@ use std::time::Instant;
 use axum::extract::Request;
 use axum::http::header::UPGRADE;
 use axum::http::{HeaderMap, Method, Response, StatusCode};
-use data_encoding::HEXLOWER;
 use gatepass_core::audit_context::AuditContext;
 use gatepass_core::encoding::escape::sanitize;
 use gatepass_core::flows::credential::Origin;
@@ -404,8 +403,7 @@ fn sanitize_command(command: &[String]) -> Vec<String> {
 pub(super) fn new_audit_id() -> String {
     let mut bytes = [0; 16];
     aws_lc_rs::rand::fill(&mut bytes).expect("the system provides random numbers");
-    (bytes[6], bytes[8]) = (bytes[6] & 0x0f | 0x40, bytes[8] & 0x3f | 0x80);
-
-    let groups = [0..4, 4..6, 6..8, 8..10, 10..16].map(|group| HEXLOWER.encode(&bytes[group]));
-    groups.join("-")
+    uuid::Builder::from_random_bytes(bytes)
+        .into_uuid()
+        .to_string()
 }
