@@ -7,6 +7,7 @@
 //! is terminating, is not ready or cannot read the Secret may still serve requests.
 
 mod migration;
+mod pod;
 mod snapshot;
 
 use std::path::PathBuf;
@@ -15,11 +16,12 @@ use std::time::Duration;
 use gatepass_algorithm::KeyAlgorithm;
 use gatepass_core::policy::key_rotation::{Action, IssuerKeySet, Keys, Step};
 use gatepass_core::timestamp::Timestamp;
-use k8s_openapi::api::core::v1::{Pod, Secret};
+use k8s_openapi::api::core::v1::Secret;
 use kube::Config;
 use kube::api::{Api, ListParams, ResourceExt as _};
 use kube::config::InClusterError;
 use migration::MigrationError;
+use pod::{Pod, may_be_running};
 use snapshot::Snapshot;
 use tokio::time::{Instant, sleep};
 
@@ -146,7 +148,7 @@ impl Installation {
         let client = in_cluster::client(config)?;
         Ok(Self {
             secrets: Api::default_namespaced(client.clone()),
-            pods: Api::default_namespaced(client.clone()),
+            pods: pod::api(client.clone()),
             record: DroppedKeysRecord::new(client, &secret_name, secret::DIRECTORY.into()),
             directory: secret::DIRECTORY.into(),
             secret_name,
@@ -386,19 +388,6 @@ impl Installation {
         Snapshot::new(self.secrets.get(&self.secret_name).await?)
             .map_err(RotationError::MissingEntry)
     }
-}
-
-/// Whether a pod has a node and has not finished. This includes pending pods, because a pod's
-/// status lags behind its containers.
-fn may_be_running(pod: &Pod) -> bool {
-    let phase = pod
-        .status
-        .as_ref()
-        .and_then(|status| status.phase.as_deref());
-    pod.spec
-        .as_ref()
-        .is_some_and(|spec| spec.node_name.is_some())
-        && !matches!(phase, Some("Succeeded" | "Failed"))
 }
 
 #[cfg(test)]

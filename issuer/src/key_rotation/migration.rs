@@ -2,13 +2,10 @@
 
 use gatepass_algorithm::KeyAlgorithm;
 use gatepass_core::policy::key_rotation::{Keys, Step};
-use k8s_openapi::api::core::v1::Pod;
 use kube::api::ResourceExt as _;
 
+use super::pod::{Pod, image};
 use crate::ca::pki;
-
-/// The name of the issuer's container in the chart.
-const CONTAINER: &str = "issuer";
 
 #[derive(Debug, thiserror::Error)]
 pub enum MigrationError {
@@ -61,11 +58,4 @@ pub(super) fn check_images(pods: &[Pod], own_pod: &str) -> Result<(), MigrationE
         return Ok(());
     }
     Err(MigrationError::OtherImage(names))
-}
-
-/// Ignores sidecars. The image ID is not compared, because it can differ between nodes.
-fn image(pod: &Pod) -> Option<&str> {
-    let mut containers = pod.spec.as_ref()?.containers.iter();
-    let issuer = containers.find(|container| container.name == CONTAINER)?;
-    issuer.image.as_deref()
 }

@@ -64,7 +64,7 @@ impl Fixture {
     fn pod(&self, name: &str) -> Installation {
         Installation {
             secrets: Api::default_namespaced(self.api_server.client()),
-            pods: Api::default_namespaced(self.api_server.client()),
+            pods: pod::api(self.api_server.client()),
             record: DroppedKeysRecord::new(
                 self.api_server.client(),
                 "keys",

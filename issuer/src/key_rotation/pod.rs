@@ -1,0 +1,51 @@
+//! The fields of a pod that a rotation reads. The complete type would add a megabyte to the issuer.
+
+use kube::Client;
+use kube::api::{Api, ApiResource, GroupVersionKind, Object};
+use serde::Deserialize;
+
+/// The name of the issuer's container in the chart.
+const CONTAINER: &str = "issuer";
+
+pub(super) type Pod = Object<PodSpec, PodStatus>;
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct PodSpec {
+    node_name: Option<String>,
+    containers: Vec<Container>,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+struct Container {
+    name: String,
+    image: Option<String>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+pub(super) struct PodStatus {
+    phase: Option<String>,
+}
+
+/// The pods in the client's default namespace.
+pub(super) fn api(client: Client) -> Api<Pod> {
+    let resource = ApiResource::from_gvk(&GroupVersionKind::gvk("", "v1", "Pod"));
+    Api::default_namespaced_with(client, &resource)
+}
+
+/// Whether a pod has a node and has not finished. This includes pending pods, because a pod's
+/// status lags behind its containers.
+pub(super) fn may_be_running(pod: &Pod) -> bool {
+    let phase = pod
+        .status
+        .as_ref()
+        .and_then(|status| status.phase.as_deref());
+    pod.spec.node_name.is_some() && !matches!(phase, Some("Succeeded" | "Failed"))
+}
+
+/// Ignores sidecars. The image ID is not compared, because it can differ between nodes.
+pub(super) fn image(pod: &Pod) -> Option<&str> {
+    let mut containers = pod.spec.containers.iter();
+    let issuer = containers.find(|container| container.name == CONTAINER)?;
+    issuer.image.as_deref()
+}
