@@ -140,23 +140,17 @@ fn approval_on_another_replica_resumes_command() {
     );
     assert_eq!(request_states(&bob), ["waiting"]);
     approval.type_line("yes");
-    let typed_at = Instant::now();
     approval.wait_for("approved: alice has the role");
     let approved_at = Instant::now();
     requester.wait_for("approved by bob: you have the role cluster-admin in cluster prod until");
-    let resumed_after = approved_at.elapsed();
     requester.wait_for("deleted");
+    // `make bench` runs this test with the release binaries, for this figure.
     println!(
-        "after the approval: resumed in {resumed_after:?}, first response in {:?}; after `yes`: \
-         {:?}",
-        approved_at.elapsed(),
-        typed_at.elapsed()
+        "first response after the approval: {:?}",
+        approved_at.elapsed()
     );
-    println!(
-        "{}{}",
-        requester.finish().expect_ok().output,
-        approval.finish().expect_ok().output
-    );
+    requester.finish().expect_ok();
+    approval.finish().expect_ok();
     assert_eq!(
         world.idp.stats().logins(),
         4,

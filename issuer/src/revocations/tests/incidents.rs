@@ -157,9 +157,12 @@ async fn list_that_began_before_a_block_does_not_lift_it() {
         fixture.holds_for(16, Fixture::is_recent).await;
 
         fixture.insert("bob", block_of("bob"));
-        while !fixture.is_blocked("bob") {
-            fixture.holds_for(1, Fixture::is_recent).await;
+        for _ in 0..BOUND {
+            if !fixture.is_blocked("bob") {
+                fixture.holds_for(1, Fixture::is_recent).await;
+            }
         }
+        assert!(fixture.is_blocked("bob"));
 
         fixture.holds_for(40, |it| it.is_blocked("bob")).await;
     }
