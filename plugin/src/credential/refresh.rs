@@ -2,14 +2,11 @@
 
 use std::io::{self, IsTerminal as _};
 
-use gatepass_client::auth::cache;
-use gatepass_client::auth::context::{AuthContext, TrustedContext};
-use gatepass_client::auth::credential::{Credential, Freshness};
+use gatepass_client::auth::context::AuthContext;
+use gatepass_client::auth::credential::Credential;
 use gatepass_client::auth::login::{self, LoginNeed, WorkloadError};
-use gatepass_client::auth::renewal::{concurrent_result, renew_from};
-use gatepass_client::error::{Error, with_hint};
-use gatepass_client::session::Session;
-use gatepass_client::store::lock::LockKind;
+use gatepass_client::auth::renewal::renew_or_use_cached;
+use gatepass_client::error::Error;
 
 use crate::scoped::ancestor;
 
@@ -50,42 +47,11 @@ async fn trust_and_renew<'a>(
     }
 
     let ctx = login::ensure_trusted(ctx).await?;
-    let started = ctx.clock.now();
-    let issue_lock = ctx.try_lock_credential();
-    if issue_lock.is_none() {
-        // Another process is renewing the credential. Use the cached one if it is still valid.
-        if let Some(cached) = fallback {
-            return Ok(Refreshed::Credential(cached));
-        }
-
-        // Wait for that process before reading the session, because a desktop keyring fails when
-        // hundreds of processes query it at once.
-        drop(ctx.lock_credential().await?);
-        if let Some(outcome) = concurrent_result(&ctx, started) {
-            return outcome.map(Refreshed::Credential);
-        }
-    }
-
-    let (old_fingerprint, renewed) = match ctx.session() {
-        Ok(stored) => (
-            stored.as_ref().map(Session::fingerprint),
-            renew_from(&ctx, stored, issue_lock).await,
-        ),
-        Err(error) => {
-            // The fallback takes this lock again.
-            drop(issue_lock);
-            (None, Err(error.into()))
-        }
-    };
-    let error = match renewed {
+    let renewal = renew_or_use_cached(&ctx, fallback).await?;
+    let error = match renewal.credential {
         Ok(credential) => return Ok(Refreshed::Credential(credential)),
         Err(error) => error,
     };
-
-    // Do not start a login while the cached credential is still valid.
-    if let Some(cached) = fall_back_to_cached(&ctx, &error) {
-        return Ok(Refreshed::Credential(cached));
-    }
 
     let reason = match error {
         // In CI, report the missing workload token, because a hint about the keyring or a browser
@@ -106,7 +72,7 @@ async fn trust_and_renew<'a>(
     Ok(Refreshed::LoginNeeded(LoginNeed {
         ctx,
         reason,
-        old_fingerprint,
+        old_fingerprint: renewal.fingerprint,
     }))
 }
 
@@ -126,40 +92,6 @@ pub(super) async fn without_session(
         #[cfg(not(unix))]
         None => Ok(None),
     }
-}
-
-/// Returns the stored credential if it is still valid. Warns that renewal failed, unless the stored
-/// credential is fresh. The credential is read again, because a logout, another login or a
-/// revocation may have deleted or replaced it in the meantime.
-fn fall_back_to_cached(ctx: &TrustedContext<'_>, error: &Error) -> Option<Credential> {
-    if let Some(fresh) = cache::load(ctx).fresh() {
-        return Some(fresh);
-    }
-
-    let is_valid = |cached: &Credential| cached.freshness(ctx.clock.now()) != Freshness::Expired;
-    let cached = ctx.credential().filter(is_valid)?;
-
-    // Postpone the next renewal attempt. Otherwise, an outage would delay every command until the
-    // credential expires. Write only while holding both locks: a renewal holds the `Issue` lock,
-    // and a logout or login holds the `Refresh` lock while it deletes the credential.
-    let issue_lock = ctx.try_lock_credential();
-    let refresh_lock = ctx
-        .locks()
-        .try_acquire(&ctx.session_entry(), LockKind::Refresh);
-    if issue_lock.is_some()
-        && refresh_lock.is_some()
-        && ctx.credential()?.credential_id == cached.credential_id
-    {
-        let postponed = cached.clone().postpone_renewal(ctx.clock.now());
-        ctx.save_credential(&postponed.with_cluster_ca(ctx.cluster_ca, None));
-    }
-
-    ctx.say(&format!(
-        "the credential could not be renewed and expires in {} s: {}",
-        cached.remaining(ctx.clock.now()).whole_seconds(),
-        with_hint(error, error.hint())
-    ));
-    Some(cached)
 }
 
 #[cfg(test)]

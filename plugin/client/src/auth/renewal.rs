@@ -1,20 +1,22 @@
 //! Renewal: uses the stored session at the issuer without user interaction, after refreshing its
-//! [`id_token`] if necessary.
+//! [`id_token`] if necessary. [`locking`] coordinates the processes that want the same credential.
 //!
 //! These functions fail with [`Error::LoginRequired`] if only a new login can help.
 
 mod id_token;
+mod locking;
 
 use std::convert::Infallible;
 use std::future::pending;
 
 use gatepass_api::Code;
+pub use locking::{Renewal, renew, renew_or_use_cached, replace};
 use time::OffsetDateTime;
 
-use crate::auth::context::{AuthContext, Purpose, TrustedContext};
+use crate::auth::context::{AuthContext, TrustedContext};
 use crate::auth::credential::Credential;
+use crate::auth::exchange;
 use crate::auth::store::{self, Stored};
-use crate::auth::{cache, exchange};
 use crate::error::Error;
 use crate::issuer::IssuerError;
 use crate::os::files::LockGuard;
@@ -22,49 +24,6 @@ use crate::session::Session;
 use crate::text::hints::login_command;
 
 pub(super) const NO_SESSION: &str = "you are not logged in";
-
-/// Renews and stores the credential. `held_lock` is the guard from
-/// [`AuthContext::lock_credential`], if the caller already has it.
-pub async fn renew(
-    ctx: &TrustedContext<'_>,
-    held_lock: Option<LockGuard>,
-) -> Result<Credential, Error> {
-    // Read the session before locking. If the keyring hangs, all processes then time out in
-    // parallel instead of one after another.
-    renew_from(ctx, ctx.session()?, held_lock).await
-}
-
-/// Like [`renew`], for a caller that has just read the `stored` session.
-pub async fn renew_from(
-    ctx: &TrustedContext<'_>,
-    stored: Option<Session>,
-    held_lock: Option<LockGuard>,
-) -> Result<Credential, Error> {
-    let started = ctx.clock.now();
-    if stored.is_none() {
-        return Err(no_session(ctx));
-    }
-
-    let (lock, known_session) = match held_lock {
-        Some(held_lock) => (held_lock, stored),
-        // The user may log in or out during the wait.
-        None => (ctx.lock_credential().await?, None),
-    };
-    if let Some(outcome) = concurrent_result(ctx, started) {
-        return outcome;
-    }
-
-    share_failure(ctx, obtain(ctx, known_session, started, &lock).await)
-}
-
-/// Like [`renew`], even if the cached credential is fresh.
-pub async fn replace(
-    ctx: &TrustedContext<'_>,
-    started: OffsetDateTime,
-    lock: LockGuard,
-) -> Result<Credential, Error> {
-    share_failure(ctx, obtain(ctx, None, started, &lock).await)
-}
 
 /// Obtains and stores a credential. Reads the session unless it is known.
 async fn obtain(
@@ -92,35 +51,6 @@ async fn obtain(
         renewed = request_and_save(ctx, session, started, request, save) => renewed,
         never = connect_early, if will_refresh => match never {},
     }
-}
-
-/// Records a failure for the processes that wait for the lock.
-fn share_failure(
-    ctx: &AuthContext<'_>,
-    renewed: Result<Credential, Error>,
-) -> Result<Credential, Error> {
-    // The background process may have an outdated environment, so a waiting command must make its
-    // own attempt.
-    let shares_failure = ctx.purpose != Purpose::Background;
-    if shares_failure
-        && let Err(error) = &renewed
-        && !matches!(error, Error::LoginRequired { .. })
-    {
-        ctx.attempts().record_failure(error);
-    }
-    renewed
-}
-
-/// The result of another process's renewal, for a process that has been waiting since `started`.
-pub fn concurrent_result(
-    ctx: &AuthContext<'_>,
-    started: OffsetDateTime,
-) -> Option<Result<Credential, Error>> {
-    if let Some(credential) = cache::load(ctx).fresh() {
-        return Some(Ok(credential));
-    }
-
-    ctx.attempts().failure_since(started).map(Err)
 }
 
 /// Calls `request`, which sends the session to the issuer. Calls it again if the ID token had to be
