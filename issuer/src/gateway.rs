@@ -61,6 +61,10 @@ use gatepass_core::flows::credential::{GatewayCredential, Origin};
 use gatepass_core::policy::request_info::{DecodedPath, RequestInfo};
 use gatepass_core::timestamp::Timestamp;
 use gatepass_http::causes;
+use gatepass_transport::api_server::{ApiServer, was_not_sent};
+use gatepass_transport::https::error_chain;
+use gatepass_transport::memory::{self, MemoryUse};
+use gatepass_transport::server::{Connection, RemoteAddr, UserSlot};
 pub(crate) use headers::websocket_accept;
 use open_request::{MAX_PATH_LEN, OpenRequest};
 use pipeline::Pipeline;
@@ -71,11 +75,6 @@ pub use services::{Observation, Services};
 pub use settings::{Only, Recording, RecordingMode, Settings};
 use tokio::sync::Semaphore;
 use tokio::time::{interval, timeout};
-
-use crate::https::error_chain;
-use crate::kubernetes::api_server::{ApiServer, was_not_sent};
-use crate::memory::{self, MemoryUse};
-use crate::server::{Connection, RemoteAddr, UserSlot};
 
 /// Timeout for access reviews that the gateway sends to the API server.
 const REVIEW_TIMEOUT: Duration = Duration::from_secs(10);

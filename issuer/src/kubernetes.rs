@@ -1,6 +1,5 @@
 //! Access to the Kubernetes API.
 //!
-//! - `api_server` manages the connections that the gateway and the issuer's own clients use.
 //! - [`clients`], `resource`, `object`, `lookup`, `hedge` and `failure` read and write objects of
 //!   any kind.
 //! - `claim` lets one replica report a break-glass certificate.
@@ -9,7 +8,6 @@
 //! - `sudo_requests` stores `SudoRequest` objects.
 //! - `webhook_probe` tests whether the API server calls the authorization webhook.
 
-pub(crate) mod api_server;
 pub(crate) mod claim;
 pub mod clients;
 pub(crate) mod failure;

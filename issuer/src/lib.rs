@@ -19,13 +19,9 @@
 //! | [`store`] | runs the view of revocations, writes their status and deletes expired objects |
 //! | [`revocations`] | the view and the writer of revocations |
 //! | [`kubernetes`], [`oidc`] | clients for the API server and for identity providers |
-//! | [`server`] | listeners, TLS, connection limits and graceful shutdown |
-//! | `upload` | follows a request's body from the client to its reader |
-//! | `memory` | chooses what to shed near the memory limit |
 //! | `detached` | runs work that outlives its request |
-//! | [`workers`] | the threads that serve client connections |
 //! | [`telemetry`] | audit log, metrics, findings and recent activity |
-//! | `https`, `sync`, [`clock`] | the outbound HTTPS client; locking; the only place that reads the time |
+//! | [`clock`] | the only place that reads the time |
 //!
 //! This crate may depend on every other crate under `issuer/`, and on none under `plugin/`.
 
@@ -37,17 +33,11 @@ pub mod commands;
 pub mod config;
 mod detached;
 pub mod gateway;
-mod https;
 pub mod key_rotation;
 pub mod kubernetes;
-mod memory;
 pub mod notifications;
 pub mod oidc;
 pub mod revocations;
 pub mod routes;
-pub mod server;
 pub mod store;
-mod sync;
 pub mod telemetry;
-mod upload;
-pub mod workers;

@@ -45,7 +45,7 @@ use crate::gateway::Gateway;
 
 /// Builds the router for clients and identity providers. If there is a gateway, it forwards
 /// Kubernetes API requests to the API server. The other routes then run on the current runtime,
-/// because they verify signatures and evaluate CEL, which would stall a [worker](crate::workers).
+/// because they verify signatures and evaluate CEL, which would stall a [worker](gatepass_transport::workers).
 pub fn router(app: App, gateway: Option<Arc<Gateway>>) -> Router {
     let routes = Router::new()
         .route("/", get(page::landing_page))

@@ -14,6 +14,7 @@ use axum::http::{HeaderValue, Request};
 use gatepass_core::cluster::Cluster;
 use gatepass_core::policy::authorize::{EXTRA_CREDENTIAL_ID, EXTRA_SESSION};
 use gatepass_http::CONNECT_TIMEOUT;
+use gatepass_transport::api_server::ApiServer;
 use k8s_openapi::api::authorization::v1::{
     ResourceRule, SelfSubjectRulesReview, SubjectRulesReviewStatus,
 };
@@ -23,8 +24,6 @@ use kube::client::Body;
 use kube::config::AuthInfo;
 use kube::core::Status;
 use tokio::time::timeout;
-
-use crate::kubernetes::api_server::ApiServer;
 
 /// The name and every other attribute of the user that is impersonated.
 pub(super) const NAME: &str = "gatepass-check";

@@ -11,6 +11,11 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use gatepass_core::policy::revocation::RevocationCache;
+use gatepass_transport::server::{
+    self, Limits, ListenerRole, Readiness, WEBHOOK_SHUTDOWN_TIME, wait_for_stop,
+};
+use gatepass_transport::workers::Workers;
+use gatepass_transport::{api_server, memory};
 use rustix::io::Errno;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::net::TcpListener;
@@ -32,15 +37,11 @@ use crate::config::reload::{ReloadTargets, Reloader};
 use crate::config::{Configuration, RuntimeConfig};
 use crate::gateway::Gateway;
 use crate::key_rotation::Installation;
-use crate::kubernetes::api_server;
 use crate::kubernetes::clients::Clients;
 use crate::kubernetes::kubeconfig::{ConnectError, client_config};
-use crate::memory;
 use crate::oidc::jwks::JwksSources;
 use crate::routes::{self, Health};
-use crate::server::{self, Limits, ListenerRole, Readiness, WEBHOOK_SHUTDOWN_TIME, wait_for_stop};
 use crate::telemetry::audit::AuditLog;
-use crate::workers::Workers;
 
 /// The timeout for the TLS handshake, and for the request headers.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);

@@ -14,6 +14,10 @@ use gatepass_core::policy::pattern::{Pattern, Patterns};
 use gatepass_core::policy::revocation::Mode;
 use gatepass_core::timestamp::Timestamp;
 use gatepass_core::token::marker::{MIN_KEY_BYTES, MarkerKey, MarkerKeys};
+use gatepass_transport::server::{
+    AnyClientVerifier, ClientAuthMode, ClientCa, ListenerConfig, TerminatingProxies, TlsError,
+    TlsVersion, server_config,
+};
 use kube::config::Kubeconfig;
 use url::Url;
 use x509_cert::Certificate;
@@ -39,10 +43,6 @@ use crate::ca::pods::PodCa;
 use crate::ca::private_key;
 use crate::ca::signer::{CaCertificate, Signer};
 use crate::gateway::Recording;
-use crate::server::{
-    AnyClientVerifier, ClientAuthMode, ClientCa, ListenerConfig, TerminatingProxies, TlsError,
-    TlsVersion, server_config,
-};
 
 #[derive(Debug)]
 pub struct RuntimeConfig {

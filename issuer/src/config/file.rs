@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 pub(super) use authentication::*;
+use gatepass_transport::server::TlsVersion;
 pub(super) use read::redact_pem;
 use serde::Deserialize;
 
@@ -23,7 +24,6 @@ use super::sections::sudo::SudoRole;
 use super::sections::web::WebSection;
 use super::values::{self, BoundedDuration};
 use crate::ca::keys::secret::dropped::DroppedKeys;
-use crate::server::TlsVersion;
 
 const MINUTE: i64 = 60;
 const HOUR: i64 = 60 * MINUTE;

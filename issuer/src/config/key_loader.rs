@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
 use gatepass_core::timestamp::Timestamp;
+use gatepass_transport::sync::lock;
 
 use super::build::{check_key_material, check_serving_keys};
 use super::file::redact_pem;
@@ -16,7 +17,6 @@ use super::{ConfigError, Configuration, InvalidSetting, at_key};
 use crate::ca::keys::secret::KeyLoader;
 use crate::ca::keys::secret::dropped::DroppedKeys;
 use crate::ca::keys::secret::entries::{Entries, ROTATION};
-use crate::sync::lock;
 
 pub(crate) struct ConfiguredLoader {
     /// The directory that the Secret is copied to.

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use gatepass_core::timestamp::Timestamp;
+use gatepass_transport::server::SharedListenerConfig;
 use serde::{Serialize, Serializer};
 use tokio::signal::unix::Signal;
 use tokio::sync::Notify;
@@ -25,7 +26,6 @@ use crate::config::{
     ConfigError, Configuration, InvalidSetting, RuntimeConfig, ServingValidity, expiry,
 };
 use crate::oidc::jwks::JwksSources;
-use crate::server::SharedListenerConfig;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// The delay before the second read that confirms a change.

@@ -1,13 +1,13 @@
 //! The certificate and key that the issuer presents to users' clients.
 
 use gatepass_algorithm::KeyAlgorithm;
+use gatepass_transport::server::TlsVersion;
 use url::Url;
 
 use super::file::Listen;
 use super::{InvalidSetting, at_key};
 use crate::ca::pki::{self, PemPair};
 use crate::ca::private_key;
-use crate::server::TlsVersion;
 
 /// Returns the configured certificate, or a new one signed by `authority`.
 pub(super) fn serving_key_pair(listen: &Listen, url: &str) -> Result<PemPair, InvalidSetting> {

@@ -4,12 +4,12 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use gatepass_core::flows::credential::GatewayCredential;
+use gatepass_transport::api_server::{ApiServer, effective_minor};
 use http_body_util::BodyExt as _;
 use serde_json::{Value, json};
 
 use super::rejection::Rejection;
 use super::{headers, was_upload_interrupted};
-use crate::kubernetes::api_server::{ApiServer, effective_minor};
 
 pub(super) const SELF_ACCESS_REVIEWS: &str =
     "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews";

@@ -13,10 +13,10 @@ use axum::http::{Extensions, HeaderMap, HeaderValue};
 use gatepass_core::cluster::Cluster;
 use gatepass_core::flows::credential::{CredentialError, GatewayCredential, ProofKind};
 use gatepass_core::timestamp::Timestamp;
+use gatepass_transport::server::Connection;
 
 use super::cookie;
 use super::rejection::Rejection;
-use crate::server::Connection;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CredentialSource {

@@ -9,12 +9,12 @@ use gatepass_api::Delegation;
 use gatepass_core::flows::credential::GatewayCredential;
 use gatepass_core::policy::delegation;
 use gatepass_core::policy::request_info::RequestInfo;
+use gatepass_transport::api_server::ApiServer;
 use serde_json::json;
 
 use super::access_review::{SELF_ACCESS_REVIEWS, SELF_RULES_REVIEWS, forward_review};
 use super::headers::has_impersonation;
 use super::rejection::Rejection;
-use crate::kubernetes::api_server::ApiServer;
 
 /// Rejects requests that the delegation does not allow.
 pub(super) fn authorize(delegation: &Delegation, request: &Request) -> Result<(), Rejection> {

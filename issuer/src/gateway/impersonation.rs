@@ -6,6 +6,7 @@ use axum::http::{HeaderMap, HeaderName, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use gatepass_core::flows::credential::GatewayCredential;
 use gatepass_core::policy::request_info::RequestInfo;
+use gatepass_transport::api_server::ApiServer;
 use serde_json::{Value, json};
 
 use super::access_review::{
@@ -14,7 +15,6 @@ use super::access_review::{
 };
 use super::headers::{self, GROUP, IMPERSONATE_PREFIX, UID, USER};
 use super::rejection::Rejection;
-use crate::kubernetes::api_server::ApiServer;
 
 const AUTHENTICATION_GROUP: &str = "authentication.k8s.io";
 

@@ -13,14 +13,14 @@ use gatepass_core::policy::request_info::RequestInfo;
 use gatepass_core::shell::exit::ExitStatusReader;
 use gatepass_core::shell::target::Target;
 use gatepass_recordings::storage::RecordingId;
+use gatepass_transport::api_server::{Input, Repeated};
+use gatepass_transport::server::RemoteAddr;
 
 use super::ending::CloseReason;
 use super::headers::AUDIT_ID;
 use super::refusals::Attempt;
 use super::registry::Registration;
 use super::{Gateway, Rejection, SentRequest, Services};
-use crate::kubernetes::api_server::{Input, Repeated};
-use crate::server::RemoteAddr;
 use crate::telemetry::audit::{
     AuthMethod, Closed, Event, GatewayDetails, GatewayRead, GatewayRequest, PodAccess, Record,
 };

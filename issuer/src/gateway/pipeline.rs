@@ -14,6 +14,9 @@ use axum::response::Response;
 use gatepass_core::flows::credential::GatewayCredential;
 use gatepass_core::policy::request_info::RequestInfo;
 use gatepass_core::shell::target::Target;
+use gatepass_transport::api_server::{AllowMultiplexing, NoDeadline, batched};
+use gatepass_transport::server::Connection;
+use gatepass_transport::upload::Upload;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use tokio::io::copy_bidirectional;
@@ -28,9 +31,6 @@ use super::{
     CredentialSource, Gateway, REVIEW_TIMEOUT, Rejection, SentRequest, cookie, delegation, headers,
     recording, shell_closer, upstream_failure, watch_closer, with_review_timeout,
 };
-use crate::kubernetes::api_server::{AllowMultiplexing, NoDeadline, batched};
-use crate::server::Connection;
-use crate::upload::Upload;
 
 pub(super) struct Pipeline<'a> {
     pub(super) gateway: &'a Gateway,

@@ -30,6 +30,7 @@ use gatepass_core::flows::credential::{GatewayCredential, Origin};
 use gatepass_core::shell::target::{Shell, Target};
 use gatepass_recordings::cast::{Header, Metadata, Sudo};
 use gatepass_recordings::storage::RecordingId;
+use gatepass_transport::server::Connection;
 pub(super) use handshake::is_decodable;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
@@ -43,7 +44,6 @@ use super::rejection::Rejection;
 use super::response_body::stream_response;
 use super::settings::{Recording, RecordingMode};
 use super::{Gateway, shell_closer, with_review_timeout};
-use crate::server::Connection;
 
 /// The sender of a request that the gateway is about to forward.
 pub(super) struct Caller<'a> {

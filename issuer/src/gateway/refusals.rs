@@ -13,11 +13,11 @@ use gatepass_core::audit_context::AuditContext;
 use gatepass_core::encoding::escape::sanitize;
 use gatepass_core::flows::credential::GatewayCredential;
 use gatepass_core::timestamp::Timestamp;
+use gatepass_transport::sync::lock;
 
 use super::Services;
 use super::headers::USER;
 use super::rejection::Rejection;
-use crate::sync::lock;
 use crate::telemetry::audit::{Event, GatewayDetails, GatewayRefusal, Record, RefusedRequest};
 
 /// How often [`RefusalLog::report_left_out`] is called.

@@ -10,17 +10,17 @@ use axum::extract::Request;
 use axum::http::HeaderMap;
 use gatepass_core::flows::credential::{AccessDenied, GatewayCredential, Origin};
 use gatepass_core::timestamp::Timestamp;
+use gatepass_transport::memory::{self, MemoryUse, Stopwatch};
+use gatepass_transport::server::{ConnectionHandle, UserSlot};
+use gatepass_transport::sync::lock;
+use gatepass_transport::upload::{Upload, is_small};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
 use super::ending::{self, Action, CloseReason, Stage};
 use super::headers;
 use super::rejection::Rejection;
-use crate::memory::{self, MemoryUse, Stopwatch};
-use crate::server::{ConnectionHandle, UserSlot};
-use crate::sync::lock;
 use crate::telemetry::activity::OpenPaths;
-use crate::upload::{Upload, is_small};
 
 /// Maximum number of open requests per user. The same limit applies to a user's connections. An IDE
 /// keeps about a hundred requests open.

@@ -8,13 +8,13 @@ use std::task::{Context, Poll};
 
 use axum::body::{Body, Bytes, HttpBody};
 use axum::response::Response;
+use gatepass_transport::memory::Stopwatch;
+use gatepass_transport::upload::is_small;
 use hyper::body::Frame;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::headers;
 use super::open_request::OpenRequest;
-use crate::memory::Stopwatch;
-use crate::upload::is_small;
 
 /// Streams the response without buffering it. The request ends with the body, which also releases
 /// the permit for its connection to the API server.

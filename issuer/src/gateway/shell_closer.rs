@@ -114,6 +114,7 @@ mod tests {
 
     use gatepass_core::flows::credential::AccessDenied;
     use gatepass_core::shell::frames::Channel;
+    use gatepass_transport::server::ConnectionHandle;
     use tokio::io::{
         AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, copy_bidirectional, duplex,
     };
@@ -123,7 +124,6 @@ mod tests {
     use super::*;
     use crate::gateway::registry::Registry;
     use crate::gateway::tests::{NOW, alice};
-    use crate::server::ConnectionHandle;
 
     struct Shell {
         client: DuplexStream,

@@ -103,13 +103,13 @@ impl Watch {
 #[cfg(test)]
 mod tests {
     use gatepass_core::flows::credential::AccessDenied;
+    use gatepass_transport::server::ConnectionHandle;
     use serde_json::Value;
     use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
     use super::*;
     use crate::gateway::registry::{CLOSE_TIMEOUT, Registry};
     use crate::gateway::tests::{NOW, alice};
-    use crate::server::ConnectionHandle;
 
     const JSON: [(&str, &str); 1] = [("content-type", "application/json")];
     const OTHER_ENCODINGS: [&[(&str, &str)]; 2] = [

@@ -3,11 +3,10 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use gatepass_transport::api_server::{self, Connections, Endpoint};
+use gatepass_transport::sync::lock;
 use kube::{Client, Config};
 use tower::util::rng::{HasherRng, Rng};
-
-use super::api_server::{self, Connections, Endpoint};
-use crate::sync::lock;
 
 /// The read timeout for calls that must notice a failed API server quickly. It is longer than any
 /// watch, because a watch may have no events.

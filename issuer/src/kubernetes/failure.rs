@@ -1,6 +1,6 @@
 //! Describes a failed call to the API server.
 
-use crate::https::error_chain;
+use gatepass_transport::https::error_chain;
 
 /// The API server's message, or the error with all its causes.
 pub(crate) fn error_message(error: &kube::Error) -> String {

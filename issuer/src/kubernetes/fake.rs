@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use axum::body::Bytes;
 use gatepass_api::revocation::{PLURAL, Revocation};
+use gatepass_transport::api_server::Connections;
 use kube::Client;
 use link::Link;
 pub(crate) use link::{Incident, NewConnections};
@@ -18,7 +19,6 @@ use time::format_description::well_known::Rfc2822;
 use tokio::sync::watch;
 use tower::util::rng::HasherRng;
 
-use super::api_server::Connections;
 use super::clients::{Clients, READ_TIMEOUT};
 use crate::clock::Clock;
 

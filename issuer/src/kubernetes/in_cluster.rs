@@ -4,12 +4,11 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::Request;
+use gatepass_transport::api_server::ApiServer;
 use kube::client::retry::RetryPolicy;
 use kube::{Client, Config};
 use tower::retry::Retry;
 use tower::service_fn;
-
-use super::api_server::ApiServer;
 
 /// Longer than the API server's own timeout. Without it, one write to a frozen server would stop
 /// the task that sent it for good.

@@ -4,10 +4,9 @@ use std::path::Path;
 
 use data_encoding::BASE64_MIME;
 use gatepass_text::Reader;
+use gatepass_transport::api_server;
 use kube::Config;
 use kube::config::{Kubeconfig, KubeconfigError};
-
-use super::api_server;
 
 /// Errors from creating the API server client.
 #[derive(Debug, thiserror::Error)]

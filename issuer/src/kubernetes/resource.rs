@@ -3,13 +3,13 @@
 use futures_util::{AsyncBufReadExt as _, Stream, StreamExt as _, io};
 use gatepass_api::pruned::PrunedJson;
 use gatepass_api::revocation::{GROUP, VERSION};
+use gatepass_transport::api_server::NoDeadline;
 use kube::Client;
 use kube::api::{Api, ApiResource, DeleteParams, ListParams, WatchParams};
 use kube::core::{GroupVersionKind, ObjectList, Request};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use super::api_server::NoDeadline;
 use super::object::Object;
 
 /// The default number of objects in a list response. It is small, because the allocator keeps as

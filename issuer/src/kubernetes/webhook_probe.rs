@@ -7,6 +7,8 @@ use futures_util::future::join_all;
 use gatepass_api::gateway::MESSAGE_PREFIX;
 use gatepass_core::encoding::escape::sanitize;
 use gatepass_core::policy::authorize::{AUTHENTICATED_GROUP, UserInfo};
+use gatepass_transport::api_server::{Connections, sample};
+use gatepass_transport::https::error_chain;
 use k8s_openapi::api::authorization::v1::{
     NonResourceAttributes, SubjectAccessReview, SubjectAccessReviewStatus,
 };
@@ -14,9 +16,6 @@ use kube::Client;
 use kube::api::{Api, PostParams};
 use tokio::time::timeout;
 use tower::util::rng::{HasherRng, Rng as _};
-
-use super::api_server::{Connections, sample};
-use crate::https::error_chain;
 
 const USER_PREFIX: &str = "gatepass:probe:";
 /// Neither group is a valid session marker, so every release of the webhook denies both.

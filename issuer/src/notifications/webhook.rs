@@ -10,6 +10,7 @@ use std::time::Duration;
 use aws_lc_rs::hmac;
 use data_encoding::BASE64;
 use gatepass_core::timestamp::Timestamp;
+use gatepass_transport::https::{self, root_cause};
 use reqwest::header::{CONTENT_TYPE, HeaderMap, RETRY_AFTER};
 use reqwest::{Response, StatusCode};
 use time::OffsetDateTime;
@@ -20,7 +21,6 @@ use url::Url;
 use super::format;
 use super::message::Message;
 use crate::config::{NotificationFormat, Notifications};
-use crate::https::{self, root_cause};
 
 /// A Teams connector reports errors, including rate limiting, in a 200 response with this text and
 /// the actual status.

@@ -6,6 +6,7 @@ use std::pin::Pin;
 
 use gatepass_api::Token;
 use gatepass_http::oauth::{self, Client};
+use gatepass_transport::https::error_chain;
 use oauth2::{
     AsyncHttpClient, AuthUrl, AuthorizationCode, CsrfToken, HttpRequest, HttpResponse,
     PkceCodeChallenge, PkceCodeVerifier, RedirectUrl, TokenUrl,
@@ -13,8 +14,6 @@ use oauth2::{
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use url::Url;
-
-use crate::https::error_chain;
 
 /// An OAuth client at one identity provider.
 pub(crate) struct CodeFlow<'a> {
@@ -161,10 +160,10 @@ async fn send(
 
 #[cfg(test)]
 mod tests {
+    use gatepass_transport::https;
     use serde_json::json;
 
     use super::*;
-    use crate::https;
     use crate::oidc::jwks::tests::FakeProvider;
 
     #[tokio::test]

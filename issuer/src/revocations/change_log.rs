@@ -10,10 +10,10 @@ use gatepass_core::audit_context::AuditContext;
 use gatepass_core::encoding::escape::sanitize;
 use gatepass_core::flows::logout::is_logout_name;
 use gatepass_core::timestamp::Timestamp;
+use gatepass_transport::sync::lock;
 
 use super::revocation_object::RevocationObject;
 use crate::clock::Clock;
-use crate::sync::lock;
 use crate::telemetry::audit::{AuditLog, Event, GatewayDetails, Record, RevocationDetails};
 
 /// The maximum recorded length of a value, in bytes. It leaves room for escapes.

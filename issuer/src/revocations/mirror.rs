@@ -5,13 +5,13 @@ use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex};
 
 use gatepass_core::policy::revocation::{RevocationCache, RevocationView};
+use gatepass_transport::sync::lock;
 
 use super::change_log::{self, ChangeLog};
 use super::progress::{Check, Progress, Reading};
 use super::revocation_object::RevocationObject;
 use crate::clock::Clock;
 use crate::kubernetes::resource::parse_version;
-use crate::sync::lock;
 
 /// The only writer of the revocation cache.
 pub(super) struct Mirror {

@@ -9,6 +9,7 @@ use std::time::Duration;
 use gatepass_api::revocation::{KIND, RevocationSpec, Target};
 use gatepass_core::policy::revocation::{MAX_VIEW_AGE, Mode, RevocationCache, ValidRevocation};
 use gatepass_core::timestamp::Timestamp;
+use gatepass_transport::api_server;
 use kube::api::ListParams;
 use serde_json::{Value, json};
 
@@ -17,7 +18,6 @@ use super::failure::remedy;
 use super::view::LARGE_LIST;
 use super::*;
 use crate::clock::Clock;
-use crate::kubernetes::api_server;
 use crate::kubernetes::clients::{Clients, READ_TIMEOUT};
 use crate::kubernetes::failure::error_message;
 use crate::kubernetes::fake::FakeApiServer;

@@ -12,13 +12,13 @@ use gatepass_core::encoding::escape::sanitize;
 use gatepass_core::policy::authorize::{
     Decision, DenyReason, ReviewResponse, SubjectAccessReview, decide,
 };
+use gatepass_transport::server::ClientName;
 use tokio::sync::Semaphore;
 
 use super::body;
 use super::problem::{Problem, RequestId};
 use crate::app::App;
 use crate::kubernetes::webhook_probe::is_probe;
-use crate::server::ClientName;
 
 /// Maximum size of a SubjectAccessReview, in bytes. A user can exceed it with long selectors in a
 /// URL. The webhook denies an oversized review instead of returning an error, because with

@@ -11,12 +11,12 @@ use gatepass_core::flows::exchange::RawRequest;
 use gatepass_core::refusal::Refusal;
 use gatepass_core::timestamp::Timestamp;
 use gatepass_core::token::id_token::KeySets;
+use gatepass_transport::server::{Connection, RemoteAddr};
 
 use super::body;
 use super::problem::{Problem, RequestId};
 use crate::app::App;
 use crate::config::active::ActiveConfig;
-use crate::server::{Connection, RemoteAddr};
 use crate::store::Sighting;
 use crate::telemetry::audit::{Event, Record, RefusalDetails};
 

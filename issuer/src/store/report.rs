@@ -14,6 +14,8 @@ use gatepass_api::revocation::{CHECKED, KIND};
 use gatepass_core::cluster::Cluster;
 use gatepass_core::flows::credential::{GatewayCredential, Origin};
 use gatepass_core::policy::revocation::RevocationCache;
+use gatepass_transport::api_server::Connections;
+use gatepass_transport::sync::lock;
 use kube::api::{Patch, PatchParams};
 use kube::core::response::reason::{CONFLICT, NOT_FOUND};
 use probing::Probes;
@@ -27,13 +29,11 @@ use super::seen::{Seen, Sighting};
 use super::status::{ReplicaView, StatusUpdate};
 use super::superseded::SupersededVersions;
 use crate::clock::Clock;
-use crate::kubernetes::api_server::Connections;
 use crate::kubernetes::clients::Clients;
 use crate::kubernetes::failure::error_message;
 use crate::kubernetes::lookup::get_if_exists;
 use crate::kubernetes::resource::ResourceClient;
 use crate::revocations::{RevocationObject, STATUS_QUEUE_SIZE};
-use crate::sync::lock;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 

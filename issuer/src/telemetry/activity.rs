@@ -13,8 +13,7 @@ use gatepass_core::flows::credential::{GatewayCredential, Origin};
 use gatepass_core::policy::delegation;
 use gatepass_core::policy::scope::ScopeKind;
 use gatepass_core::timestamp::Timestamp;
-
-use crate::sync::lock;
+use gatepass_transport::sync::lock;
 
 /// The time without a request after which a session is forgotten.
 const IDLE_TIMEOUT: Duration = Duration::from_mins(10);

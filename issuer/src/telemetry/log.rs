@@ -85,11 +85,12 @@ fn describe_panic(panic: &panic::PanicHookInfo<'_>) -> String {
 }
 
 fn filter(level: tracing::Level) -> Targets {
-    // `--log` applies only to this crate, because other crates' trace output could contain tokens.
+    // `--log` applies only to Gatepass's crates, because other crates' trace output could contain tokens.
     Targets::new()
         .with_default(tracing::Level::WARN)
         .with_target("gatepass_issuer", level)
         .with_target("gatepass_recordings", level)
+        .with_target("gatepass_transport", level)
         // The issuer already logs the errors that kube_client returns, so they would otherwise
         // appear twice.
         .with_target("kube_client", LevelFilter::OFF)

@@ -176,16 +176,6 @@ fn no_command_of_the_plugin_imports_from_another() {
     );
 }
 
-/// The issuer's modules that move bytes. They may import only each other, and not `gatepass_core`.
-const TRANSPORT: &[&str] = &[
-    "https",
-    "kubernetes::api_server",
-    "memory",
-    "server",
-    "sync",
-    "upload",
-    "workers",
-];
 /// The modules that apply the core's decisions. They may import only each other and the transport.
 const ENFORCEMENT: &[&str] = &[
     "clock",
@@ -210,26 +200,19 @@ fn is_in(layer: &[&str], path: &ModulePath) -> bool {
 }
 
 #[test]
-fn transport_and_enforcement_import_nothing_above_them() {
+fn enforcement_imports_nothing_above_it() {
     let mut modules = BTreeMap::new();
     read_modules(&repo_path("issuer/src"), &ModulePath::new(), &mut modules);
 
     let mut forbidden = BTreeSet::new();
     for (importer, code) in &modules {
         let name = importer.join("::");
-        let allowed = if is_in(TRANSPORT, importer) {
-            if code.contains("gatepass_core::") {
-                forbidden.insert(format!("{name} uses gatepass_core"));
-            }
-            TRANSPORT.to_vec()
-        } else if is_in(ENFORCEMENT, importer) {
-            [TRANSPORT, ENFORCEMENT].concat()
-        } else {
+        if !is_in(ENFORCEMENT, importer) {
             continue;
-        };
+        }
 
         for imported in referenced_paths(importer, code) {
-            if !is_in(&allowed, &imported) {
+            if !is_in(ENFORCEMENT, &imported) {
                 forbidden.insert(format!("{name} uses {}", imported[0]));
             }
         }

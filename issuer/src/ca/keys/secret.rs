@@ -19,6 +19,7 @@ use std::time::Duration;
 use dropped::{DroppedKeys, DroppedKeysRecord};
 use entries::{CA_CERTIFICATE, DIRECT_MODE_CA, Entries, SIGNING};
 use gatepass_core::timestamp::Timestamp;
+use gatepass_transport::sync::lock;
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::{Api, PostParams, ResourceExt as _};
 use kube::config::InClusterError;
@@ -33,7 +34,6 @@ use super::GenerateError;
 use crate::clock::Clock;
 use crate::kubernetes::failure::error_message;
 use crate::kubernetes::in_cluster;
-use crate::sync::lock;
 
 /// The directory in the pod that the Secret is copied to.
 pub(crate) const DIRECTORY: &str = "/run/gatepass";

@@ -2,6 +2,7 @@ use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 
 use gatepass_algorithm::KeyAlgorithm;
+use gatepass_transport::sync::lock;
 use hyper::{Request, Response};
 use kube::client::Body;
 use rcgen::{CertificateParams, KeyPair, PublicKeyData as _};
@@ -9,7 +10,6 @@ use rcgen::{CertificateParams, KeyPair, PublicKeyData as _};
 use super::*;
 use crate::ca::pki;
 use crate::ca::signer::CaCertificate;
-use crate::sync::lock;
 
 const NOW: Timestamp = Timestamp::from_unix(1_790_000_000);
 

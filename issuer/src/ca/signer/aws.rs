@@ -6,6 +6,7 @@ use axum::http::Request;
 use data_encoding::BASE64;
 use futures_util::future::BoxFuture;
 use gatepass_algorithm::KeyAlgorithm;
+use gatepass_transport::https;
 use object_store::aws::{AwsAuthorizer, AwsCredential};
 use reqwest::RequestBuilder;
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE};
@@ -18,7 +19,6 @@ use url::form_urlencoded::Serializer;
 use super::key_service::{
     CredentialCache, KeyService, PublicKey, json_string, read_token, response_body,
 };
-use crate::https;
 
 /// An ECC_NIST_P256 or ECC_NIST_P384 key in AWS KMS.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]

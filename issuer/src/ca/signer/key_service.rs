@@ -12,6 +12,7 @@ use gatepass_core::refusal::Refusal;
 use gatepass_core::timestamp::Timestamp;
 use gatepass_http::CONNECT_TIMEOUT;
 use gatepass_text::Reader;
+use gatepass_transport::https::error_chain;
 use rcgen::ExtendedKeyUsagePurpose::ClientAuth;
 use reqwest::{RequestBuilder, StatusCode};
 use tokio::runtime::Handle;
@@ -22,7 +23,6 @@ use zeroize::Zeroizing;
 
 use super::CaCertificate;
 use crate::ca::pki;
-use crate::https::error_chain;
 
 /// The public half of a key in a service.
 pub(crate) struct PublicKey {

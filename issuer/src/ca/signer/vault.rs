@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use data_encoding::BASE64;
 use futures_util::future::BoxFuture;
 use gatepass_algorithm::KeyAlgorithm;
+use gatepass_transport::https;
 use reqwest::RequestBuilder;
 use rustls::pki_types::SubjectPublicKeyInfoDer;
 use rustls::pki_types::pem::PemObject as _;
@@ -17,7 +18,6 @@ use zeroize::Zeroizing;
 use super::key_service::{
     CredentialCache, KeyService, PublicKey, json_string, read_token, response_body,
 };
-use crate::https;
 
 /// An ecdsa-p256 or ecdsa-p384 key in the transit engine of Vault or OpenBao.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use gatepass_api::ApiServer;
 use gatepass_core::cluster::Cluster;
+use gatepass_transport::api_server::{self, Connections as _, Endpoint, sample};
+use gatepass_transport::https::{self, root_cause};
 use tokio_rustls::rustls::SignatureScheme;
 use tokio_rustls::rustls::client::ResolvesClientCert;
 use tokio_rustls::rustls::sign::CertifiedKey;
@@ -17,8 +19,6 @@ use x509_cert::name::Name;
 use super::CheckResult::{self, Failed, Passed, Warning};
 use super::kubeconfig_path;
 use crate::config::Configuration;
-use crate::https::{self, root_cause};
-use crate::kubernetes::api_server::{self, Connections as _, Endpoint, sample};
 use crate::kubernetes::kubeconfig::{ConnectError, client_config};
 use crate::kubernetes::webhook_probe::{self, ProbeFailure, ProbeResult, REMEDY};
 

@@ -5,9 +5,9 @@ use gatepass_api::gateway::BearerTokens;
 use gatepass_core::cluster::Cluster;
 use gatepass_http::probe::{self, Probe, Problem, estimate_token_bytes};
 use gatepass_http::tls::Trust;
+use gatepass_transport::https::{self, root_cause};
 
 use super::CheckResult::{self, Failed, Passed, Warning};
-use crate::https::{self, root_cause};
 
 /// The size of the largest bearer token, for a user whose groups reach
 /// [`gatepass_api::limit::NAMES`].

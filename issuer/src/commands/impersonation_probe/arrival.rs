@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
+use gatepass_transport::api_server::ApiServer;
 use k8s_openapi::api::authentication::v1::SelfSubjectReview;
 use kube::Client;
 use kube::api::{Api, PostParams};
 
 use super::{NAME, Probe, client, request_flow_schema, with_timeout};
-use crate::kubernetes::api_server::ApiServer;
 
 pub(crate) const REMEDY: &str = "`server` in revocation.kubeconfig must be the API server's own \
     address, or a proxy that passes the Impersonate-* headers on";

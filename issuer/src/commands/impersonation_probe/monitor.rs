@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gatepass_core::cluster::Cluster;
+use gatepass_transport::api_server::ApiServer;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::arrival::{self, Arrival};
 use super::{Probe, is_limited_to_other_names, mapped_extra_keys};
-use crate::kubernetes::api_server::ApiServer;
 
 const INTERVAL: Duration = Duration::from_secs(30);
 /// Each refused review is a denial in the API server's audit log, which may raise an alert.

@@ -9,13 +9,13 @@ use gatepass_api::{Flow, Token};
 use gatepass_core::cluster::JwtAuthenticator;
 use gatepass_core::token::id_token::unverified_claims;
 use gatepass_terminal::wait::wait_for;
+use gatepass_transport::https;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 
 use super::{WhoisError, authenticator_for};
-use crate::https;
 use crate::oidc::code_flow::CodeFlow;
 use crate::oidc::jwks::{Fetcher, supported_scopes};
 

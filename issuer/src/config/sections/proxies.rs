@@ -2,13 +2,13 @@
 
 use std::net::IpAddr;
 
+use gatepass_transport::server::TrustedProxies;
 use ipnet::IpNet;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 
 use crate::config::referenced_file::File;
 use crate::config::values;
-use crate::server::TrustedProxies;
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]

@@ -7,7 +7,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 
-use crate::sync::lock;
+use gatepass_transport::sync::lock;
 
 /// The memory, in bytes, that a shell with continuous output needs for its buffers.
 const BYTES_PER_SHELL: usize = 2 << 20;

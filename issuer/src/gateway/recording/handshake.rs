@@ -11,6 +11,7 @@ use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
 use gatepass_core::shell::frames::PROTOCOLS;
 use gatepass_core::shell::target::Shell;
+use gatepass_transport::api_server::ApiServer;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 
@@ -18,7 +19,6 @@ use super::Caller;
 use crate::gateway::open_request::is_websocket;
 use crate::gateway::rejection::Rejection;
 use crate::gateway::{SentRequest, headers, upstream_failure};
-use crate::kubernetes::api_server::ApiServer;
 
 /// `v5.channel.k8s.io`, the WebSocket subprotocol that kubectl uses.
 const V5_PROTOCOL: &str = PROTOCOLS[0];

@@ -4,13 +4,13 @@ use gatepass_core::encoding::escape::sanitize;
 use gatepass_core::shell::frames;
 use gatepass_core::timestamp::Timestamp;
 use gatepass_recordings::storage::RecordingId;
+use gatepass_transport::https::root_cause;
 
 use super::Caller;
 use super::budget::Limit;
 use crate::gateway::Services;
 use crate::gateway::open_request::{MAX_PATH_LEN, audit, new_audit_id};
 use crate::gateway::rejection::Rejection;
-use crate::https::root_cause;
 use crate::telemetry::audit::{Event, GatewayDetails, RecordingFailure, RecordingSegment};
 
 /// Why a shell cannot be recorded. Users see these messages.

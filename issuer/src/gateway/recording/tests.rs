@@ -12,6 +12,7 @@ use gatepass_core::shell::frames::{CLOSE_FRAME, Channel, Decoder};
 use gatepass_recordings::cast::{End, Event, Kind};
 use gatepass_recordings::keys::{Identities, Recipient};
 use gatepass_recordings::storage::Storage;
+use gatepass_transport::server::ConnectionHandle;
 use object_store::memory::InMemory;
 use object_store::throttle::{ThrottleConfig, ThrottledStore};
 use serde_json::json;
@@ -25,7 +26,6 @@ use super::*;
 use crate::gateway::Services;
 use crate::gateway::registry::Registry;
 use crate::gateway::tests::{NOW, alice, services};
-use crate::server::ConnectionHandle;
 
 const HOUR: Duration = Duration::from_secs(3600);
 const MIB: usize = 1 << 20;

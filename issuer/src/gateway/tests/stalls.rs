@@ -7,17 +7,16 @@ use axum::body::Body;
 use axum::http::{Request, Response};
 use futures_util::{FutureExt as _, StreamExt as _, stream};
 use gatepass_core::policy::request_info::{DecodedPath, RequestInfo};
+use gatepass_transport::memory::SPARED_STALLS;
+use gatepass_transport::server::{ConnectionHandle, RemoteAddr};
 use http_body_util::BodyExt as _;
 use tokio::time::advance;
 
 use super::*;
 use crate::gateway::Gateway;
 use crate::gateway::open_request::OpenRequest;
-use crate::gateway::registry::Registration;
-use crate::gateway::registry::Registry;
+use crate::gateway::registry::{Registration, Registry};
 use crate::gateway::tests::{NOW, alice, services};
-use crate::memory::SPARED_STALLS;
-use crate::server::{ConnectionHandle, RemoteAddr};
 
 /// Returns an upload whose only chunk so far has been taken.
 fn start_upload(registration: &Arc<Registration>) -> Body {

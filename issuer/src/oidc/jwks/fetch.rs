@@ -1,8 +1,7 @@
 use gatepass_core::encoding::strict_json;
 use gatepass_core::token::id_token::{KeySet, KeySetError};
+use gatepass_transport::https;
 use serde_json::{Map, Value};
-
-use crate::https;
 
 /// The maximum document size in bytes, far above any realistic document.
 const MAX_DOCUMENT_LEN: usize = 512 * 1024;

@@ -5,13 +5,13 @@ use std::sync::Mutex as StdMutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use fakes::Idp;
+use gatepass_transport::server::{self, Limits, ListenerRole, TlsVersion};
 use rcgen::{CertifiedIssuer, KeyPair};
 use serde_json::json;
 use tokio::net::TcpListener;
 use tokio_rustls::rustls;
 
 use super::*;
-use crate::server::{self, Limits, ListenerRole, TlsVersion};
 
 pub(crate) const METADATA: &str = "/.well-known/openid-configuration";
 
@@ -100,7 +100,7 @@ impl FakeProvider {
             ))),
             router,
             limits,
-            crate::workers::Workers::none(),
+            gatepass_transport::workers::Workers::none(),
             std::future::pending(),
         ));
         let provider = Self {

@@ -1,6 +1,8 @@
 //! The view tells a slow or failed connection from a failed API server.
 
 use axum::http::Request;
+use gatepass_transport::api_server::anonymous_config;
+use gatepass_transport::api_server::test_support::{acceptor_and_ca, hold_clock, pass, read_head};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::time::Instant;
@@ -8,8 +10,6 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use super::*;
-use crate::kubernetes::api_server::anonymous_config;
-use crate::kubernetes::api_server::test_support::{acceptor_and_ca, hold_clock, pass, read_head};
 use crate::kubernetes::fake::Incident;
 
 /// A server whose TLS handshakes take six seconds.

@@ -3,13 +3,13 @@
 use axum::body::Body;
 use axum::http::Response;
 use futures_util::TryStreamExt as _;
+use gatepass_transport::api_server::ApiServer;
 use kube::api::{DeleteParams, WatchParams};
 use proptest::prelude::*;
 use proptest::sample::select;
 use proptest::test_runner::RngSeed;
 
 use super::*;
-use crate::kubernetes::api_server::ApiServer;
 
 /// JSON text, because a deep `Value` would overflow the stack.
 fn odd_json() -> impl Strategy<Value = String> {

@@ -15,12 +15,12 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::TryStreamExt as _;
+use gatepass_transport::api_server;
 use hyper_util::client::legacy::connect::capture_connection;
 use kube::api::{ListParams, WatchParams};
 use tokio::time::{Instant, sleep};
 
 use super::View;
-use crate::kubernetes::api_server;
 use crate::kubernetes::resource::{Source, WatchChange, parse_version};
 use crate::revocations::failure::{FailureLog, timed_out, user_message};
 use crate::revocations::progress::Reading;

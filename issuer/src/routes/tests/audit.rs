@@ -2,9 +2,9 @@
 
 use gatepass_api::revocation::{RevocationSpec, Target};
 use gatepass_core::policy::revocation::ValidRevocation;
+use gatepass_transport::server::ClientName;
 
 use super::*;
-use crate::server::ClientName;
 
 const CREDENTIAL_ID: &str =
     "X509SHA256=0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";

@@ -4,9 +4,9 @@ use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
 use gatepass_api::revocation::{RevocationSpec, Target};
 use gatepass_core::policy::revocation::ValidRevocation;
+use gatepass_transport::server::ClientName;
 
 use super::*;
-use crate::server::ClientName;
 
 const CREDENTIAL_ID: &str =
     "X509SHA256=0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";

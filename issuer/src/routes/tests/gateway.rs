@@ -33,6 +33,7 @@ use axum::http::request::Builder;
 use axum::routing::{get, post};
 use gatepass_algorithm::key_id;
 use gatepass_api::revocation::Target;
+use gatepass_transport::server::{ClientCertificate, Connection, ConnectionHandle, RemoteAddr};
 use tokio::net::TcpListener;
 use x509_parser::certification_request::X509CertificationRequest;
 use x509_parser::pem::parse_x509_pem;
@@ -40,7 +41,6 @@ use x509_parser::prelude::FromDer as _;
 
 use super::*;
 use crate::gateway::{CredentialSource, cookie};
-use crate::server::{ClientCertificate, Connection, ConnectionHandle, RemoteAddr};
 
 /// The gateway's connection limit.
 const MAX_CONNECTIONS: usize = 8;

@@ -5,11 +5,11 @@ use std::sync::atomic::AtomicBool;
 use axum::body::Bytes;
 use axum::http::Method;
 use futures_util::FutureExt as _;
+use gatepass_transport::server::{Connection, ConnectionHandle, Limits, ListenerRole, serve};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket};
 
 use super::*;
-use crate::server::{Connection, ConnectionHandle, Limits, ListenerRole, serve};
 
 async fn send(request: Request<Body>) -> Outcome {
     Outcome::read(TestIssuer::new().send(request).await).await
@@ -177,7 +177,7 @@ async fn oversized_request_receives_413() {
         None,
         router(app, None),
         limits,
-        crate::workers::Workers::none(),
+        gatepass_transport::workers::Workers::none(),
         std::future::pending(),
     ));
 

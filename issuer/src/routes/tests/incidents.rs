@@ -2,6 +2,7 @@
 
 use futures_util::future::join_all;
 use gatepass_core::flows::logout::MAX_REVOKED_SESSIONS;
+use gatepass_transport::server::{Connection, ConnectionHandle};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -9,7 +10,6 @@ use super::logout::{log_out, logout_request, session_id};
 use super::*;
 use crate::detached::MAX_DETACHED_TASKS;
 use crate::kubernetes::fake::{Incident, NewConnections};
-use crate::server::{Connection, ConnectionHandle};
 use crate::telemetry::log::capture::CapturedLog;
 
 /// An etcd with this delay, in seconds, outlasts every timeout.

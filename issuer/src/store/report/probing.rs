@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
+use gatepass_transport::sync::lock;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 
 use super::{Queue, STATUS_QUEUE_SIZE, StatusReporter};
 use crate::kubernetes::webhook_probe::{self, ProbeResult, REMEDY};
 use crate::revocations::RevocationObject;
-use crate::sync::lock;
 
 /// Also the delay of the first probe, because API servers cannot reach a pod that is not ready yet.
 const PROBE_INTERVAL: Duration = Duration::from_secs(30);

@@ -5,8 +5,7 @@ use std::mem;
 use std::sync::Mutex;
 
 use gatepass_core::timestamp::Timestamp;
-
-use crate::sync::lock;
+use gatepass_transport::sync::lock;
 
 /// The maximum number of lines of one kind per second.
 const MAX_PER_SECOND: u64 = 10;

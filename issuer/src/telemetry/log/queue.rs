@@ -6,7 +6,7 @@ use std::mem;
 use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::Instant;
 
-use crate::sync::lock;
+use gatepass_transport::sync::lock;
 
 /// The maximum number of queued bytes.
 const CAPACITY: usize = 1024 * 1024;

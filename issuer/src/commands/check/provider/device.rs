@@ -6,6 +6,7 @@ use std::time::Duration;
 use gatepass_http::oauth;
 use gatepass_http::oauth::device_code::{check_verification_urls, normalize};
 use gatepass_http::oauth::login_probe::PLACEHOLDER;
+use gatepass_transport::https::root_cause;
 use oauth2::{
     AsyncHttpClient as _, DeviceAuthorizationUrl, PkceCodeChallenge, RequestTokenError, Scope,
     StandardDeviceAuthorizationResponse as DeviceCode,
@@ -13,7 +14,6 @@ use oauth2::{
 use tokio::time::timeout;
 
 use super::{CheckResult, LoginProbe, Passed, Warning};
-use crate::https::root_cause;
 use crate::oidc::code_flow::TokenTransport;
 
 /// For both attempts together. The endpoint may be on a host that only users can reach.

@@ -59,7 +59,9 @@ async fn revoked_user_is_listed_by_the_mapped_username() {
     let body = exchange.body();
     let mut request = Request::post(path)
         .header("Content-Type", "application/json")
-        .extension(crate::server::RemoteAddr("192.0.2.1:1".parse().unwrap()));
+        .extension(gatepass_transport::server::RemoteAddr(
+            "192.0.2.1:1".parse().unwrap(),
+        ));
     for proof in exchange.proofs_for(path, issuer.cluster_id(), &body) {
         request = request.header("DPoP", proof);
     }

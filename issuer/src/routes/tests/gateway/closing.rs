@@ -4,6 +4,8 @@ use std::future::{pending, poll_fn};
 
 use axum::body::Bytes;
 use futures_util::stream;
+use gatepass_transport::server::{self, Limits, ListenerRole};
+use gatepass_transport::workers::Workers;
 use h2::client::SendRequest;
 use h2::{Reason, SendStream};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -11,8 +13,6 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::*;
-use crate::server::{self, Limits, ListenerRole};
-use crate::workers::Workers;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const MAX_AGE: Duration = Duration::from_secs(900);

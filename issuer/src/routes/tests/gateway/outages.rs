@@ -1,7 +1,8 @@
 //! What clients receive while the API server fails.
 
+use gatepass_transport::api_server::{ApiServer, Repeated};
+
 use super::*;
-use crate::kubernetes::api_server::{ApiServer, Repeated};
 use crate::telemetry::log::capture::CapturedLog;
 
 #[tokio::test]

@@ -6,6 +6,7 @@ use std::future::pending;
 use std::pin::pin;
 
 use futures_util::stream;
+use gatepass_transport::api_server::anonymous_config;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
@@ -13,7 +14,6 @@ use tokio::sync::oneshot;
 use tokio_rustls::TlsAcceptor;
 
 use super::*;
-use crate::kubernetes::api_server::anonymous_config;
 
 /// Starts an API server whose responses never end. It hangs once the returned sender is dropped.
 async fn start_api_server() -> (kube::Config, oneshot::Sender<()>) {

@@ -5,6 +5,7 @@ use std::future::poll_fn;
 use std::io;
 
 use axum::body::Bytes;
+use gatepass_transport::api_server::test_support::read_head;
 use h2::client::{ResponseFuture, SendRequest};
 use h2::{Reason, SendStream};
 use tokio::io::{AsyncWriteExt as _, copy, sink};
@@ -13,7 +14,6 @@ use tokio::time::timeout;
 
 use super::closing::{Cause, Listener};
 use super::*;
-use crate::kubernetes::api_server::test_support::read_head;
 
 const TIMEOUT: Duration = Duration::from_secs(180);
 /// No data has moved for this long if all buffers on the way are full. On a busy machine, a test may

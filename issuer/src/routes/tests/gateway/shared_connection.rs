@@ -7,6 +7,12 @@ use arc_swap::ArcSwap;
 use axum::body::Bytes;
 use futures_util::{FutureExt as _, stream};
 use gatepass_core::policy::revocation::ValidRevocation;
+use gatepass_transport::memory::SPARED_STALLS;
+use gatepass_transport::server::{
+    self, ClientAuthMode, Limits, ListenerConfig, ListenerRole, TerminatingProxies, TlsVersion,
+    TrustedProxies,
+};
+use gatepass_transport::workers::{self, Workers};
 use h2::client::SendRequest;
 use h2::{RecvStream, SendStream};
 use tokio::net::TcpStream;
@@ -14,12 +20,6 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 use super::*;
-use crate::memory::SPARED_STALLS;
-use crate::server::{
-    self, ClientAuthMode, Limits, ListenerConfig, ListenerRole, TerminatingProxies, TlsVersion,
-    TrustedProxies,
-};
-use crate::workers::{self, Workers};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 

@@ -23,6 +23,8 @@ use gatepass_api::revocation::{Revocation, RevocationSpec, Target};
 use gatepass_core::flows::credential::GatewayCredential;
 use gatepass_core::policy::revocation::{Mode, RevocationCache};
 use gatepass_core::timestamp::Timestamp;
+use gatepass_transport::api_server::ApiServer;
+use gatepass_transport::server::{ClientCertificate, Connection, ConnectionHandle, RemoteAddr};
 use http_body_util::BodyExt as _;
 use serde_json::{Value, json};
 use tokio::task::{JoinSet, yield_now};
@@ -35,14 +37,12 @@ use crate::app::App;
 use crate::clock::Clock;
 use crate::config::active::ActiveConfig;
 use crate::gateway::Gateway;
-use crate::kubernetes::api_server::ApiServer;
 use crate::kubernetes::fake::FakeApiServer;
 use crate::routes::router;
 use crate::routes::tests::gateway::csr_key_id;
 use crate::routes::tests::{
     CLIENT, CSR, IDP, NOW, OTHER_IDP, TestIssuer, URL, with_second_provider,
 };
-use crate::server::{ClientCertificate, Connection, ConnectionHandle, RemoteAddr};
 use crate::store::Store;
 use crate::telemetry::audit::{AuditLog, Sink};
 

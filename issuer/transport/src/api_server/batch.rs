@@ -23,7 +23,7 @@ const MAX_DELAY: Duration = Duration::from_millis(250);
 type Item = Option<Result<Frame<Bytes>, axum::Error>>;
 
 /// Returns once the first batch is ready, so that the response headers are sent together with it.
-pub(crate) async fn batched(body: Body) -> Body {
+pub async fn batched(body: Body) -> Body {
     // A body of known length needs no batching, because the API server sets `Content-Length` only
     // if it writes the body all at once.
     if body.size_hint().exact().is_some() {

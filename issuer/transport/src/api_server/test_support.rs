@@ -1,5 +1,7 @@
 //! Helpers for tests that play the server's part on a real connection.
 
+#![allow(clippy::unwrap_used, reason = "test helpers may panic")]
+
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
@@ -8,7 +10,7 @@ use tokio::task::{spawn_blocking, yield_now};
 use tokio::time::advance;
 use tokio_rustls::TlsAcceptor;
 
-pub(crate) fn acceptor_and_ca() -> (TlsAcceptor, String) {
+pub fn acceptor_and_ca() -> (TlsAcceptor, String) {
     drop(rustls::crypto::aws_lc_rs::default_provider().install_default());
     let identity = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
     let key = identity.signing_key.serialize_der().try_into().unwrap();
@@ -27,7 +29,7 @@ pub(crate) fn acceptor_and_ca() -> (TlsAcceptor, String) {
 }
 
 /// Reads the request line and headers of an HTTP/1.1 request.
-pub(crate) async fn read_head(stream: &mut (impl AsyncRead + Unpin)) -> String {
+pub async fn read_head(stream: &mut (impl AsyncRead + Unpin)) -> String {
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {
         head.push(stream.read_u8().await.unwrap());
@@ -37,14 +39,14 @@ pub(crate) async fn read_head(stream: &mut (impl AsyncRead + Unpin)) -> String {
 
 /// Until the result is dropped, a blocking task keeps a paused clock from skipping ahead during
 /// network waits.
-pub(crate) fn hold_clock() -> mpsc::Sender<()> {
+pub fn hold_clock() -> mpsc::Sender<()> {
     let (guard, released) = mpsc::channel();
     spawn_blocking(move || released.recv_timeout(Duration::from_secs(60)));
     guard
 }
 
 /// Moves the clock, and runs the tasks whose timers are then due.
-pub(crate) async fn pass(seconds: u64) {
+pub async fn pass(seconds: u64) {
     advance(Duration::from_secs(seconds)).await;
     yield_now().await;
 }

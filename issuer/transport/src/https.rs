@@ -6,15 +6,15 @@ use std::iter::successors;
 use std::time::Duration;
 
 use gatepass_http::connector::{IDLE_TIMEOUT, proxy_from_environment};
-pub(crate) use gatepass_http::root_cause;
+pub use gatepass_http::root_cause;
 use gatepass_http::{CONNECT_TIMEOUT, tls};
 
 /// Timeout for a whole request, including a new connection.
 const REQUEST_TIMEOUT: Duration = CONNECT_TIMEOUT.saturating_add(Duration::from_secs(5));
-pub(crate) const USER_AGENT: &str = concat!("gatepass-issuer/", env!("CARGO_PKG_VERSION"));
+pub const USER_AGENT: &str = concat!("gatepass-issuer/", env!("CARGO_PKG_VERSION"));
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ClientError {
+pub enum ClientError {
     /// The configured CA certificates are unusable.
     #[error(transparent)]
     CaBundle(#[from] tls::Error),
@@ -23,7 +23,7 @@ pub(crate) enum ClientError {
 }
 
 /// Returns a builder for a client that trusts the system's CAs.
-pub(crate) fn client_builder() -> reqwest::ClientBuilder {
+pub fn client_builder() -> reqwest::ClientBuilder {
     reqwest::Client::builder()
         .proxy(reqwest::Proxy::custom(proxy_from_environment))
         .https_only(true)
@@ -37,7 +37,7 @@ pub(crate) fn client_builder() -> reqwest::ClientBuilder {
 
 /// Builds a client that trusts only the CAs in `ca_bundle` (PEM), or the system's CAs if that is
 /// `None`.
-pub(crate) fn client(ca_bundle: Option<&str>) -> Result<reqwest::Client, ClientError> {
+pub fn client(ca_bundle: Option<&str>) -> Result<reqwest::Client, ClientError> {
     let mut builder = client_builder();
     if let Some(pem) = ca_bundle {
         builder = builder.tls_backend_preconfigured(tls::client_config(pem)?);
@@ -45,7 +45,7 @@ pub(crate) fn client(ca_bundle: Option<&str>) -> Result<reqwest::Client, ClientE
     Ok(builder.build()?)
 }
 
-pub(crate) fn error_chain(error: &dyn Error) -> String {
+pub fn error_chain(error: &dyn Error) -> String {
     let chain = successors(Some(error), |&error| error.source());
     chain
         .map(ToString::to_string)

@@ -40,7 +40,7 @@ pub(super) struct WriteProgress {
 }
 
 impl ConnectionHandle {
-    pub(crate) fn usage(&self) -> &Usage {
+    pub fn usage(&self) -> &Usage {
         &self.status.usage
     }
 
@@ -49,7 +49,7 @@ impl ConnectionHandle {
     }
 
     /// How long the socket has accepted no data.
-    pub(crate) fn blocked_time(&self, now: Instant) -> Duration {
+    pub fn blocked_time(&self, now: Instant) -> Duration {
         self.progress().blocked.elapsed(now)
     }
 
@@ -57,7 +57,7 @@ impl ConnectionHandle {
     ///
     /// The streams of a slow reader take turns, so progress on the connection counts for all of
     /// them. On a shared connection, that progress may be another user's.
-    pub(crate) fn response_stall(&self, wait: Duration, now: Instant) -> Duration {
+    pub fn response_stall(&self, wait: Duration, now: Instant) -> Duration {
         let carries_other_users = self.is_shared && self.stream.is_some();
         let stall = if carries_other_users {
             wait
@@ -87,25 +87,25 @@ impl ConnectionHandle {
 
     /// Closes the connection with a TCP reset, even if it is shared. The kernel then frees the
     /// unsent data, and no client can take a partial response for a complete one.
-    pub(crate) fn reset(&self) {
+    pub fn reset(&self) {
         self.status.is_reset.store(true, Ordering::Release);
         self.status.cancel.send_replace(true);
     }
 
     /// Resets the request's HTTP/2 stream, or else its connection.
-    pub(crate) fn reset_request(&self) {
+    pub fn reset_request(&self) {
         match &self.stream {
             Some(stream) => stream.abort(),
             None => self.reset(),
         }
     }
 
-    pub(crate) fn is_reset(&self) -> bool {
+    pub fn is_reset(&self) -> bool {
         self.status.is_reset.load(Ordering::Acquire)
     }
 
-    #[cfg(test)]
-    pub(crate) fn is_cancelled(&self) -> bool {
+    #[cfg(any(test, feature = "testing"))]
+    pub fn is_cancelled(&self) -> bool {
         *self.status.cancel.borrow()
     }
 

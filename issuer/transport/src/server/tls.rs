@@ -19,7 +19,7 @@ use tokio_rustls::rustls::{
 
 /// The minimum TLS version that the listener accepts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub enum TlsVersion {
     /// Accept TLS 1.2 and 1.3.
     #[serde(rename = "1.2")]
@@ -78,13 +78,13 @@ pub(super) fn common_name(certificate: &[u8]) -> Option<Arc<str>> {
 /// The client certificate. The handshake proved possession of its key. Nothing else about it is
 /// verified.
 pub struct ClientCertificate {
-    pub(crate) der: Box<[u8]>,
+    pub der: Box<[u8]>,
     /// The [`key_id`] of its public key.
-    pub(crate) key_id: String,
+    pub key_id: String,
 }
 
 impl ClientCertificate {
-    pub(crate) fn parse(der: &[u8]) -> Option<Self> {
+    pub fn parse(der: &[u8]) -> Option<Self> {
         let (_, certificate) = x509_parser::parse_x509_certificate(der).ok()?;
         Some(Self {
             der: der.into(),

@@ -11,7 +11,7 @@ use std::cmp::Reverse;
 use std::sync::Mutex;
 use std::time::Duration;
 
-pub(crate) use cgroup::{socket_memory, used_share};
+pub use cgroup::{socket_memory, used_share};
 pub(crate) use socket_room::{SocketMemory, SocketRoom, SocketSampler};
 use tokio::time::Instant;
 
@@ -25,22 +25,22 @@ const MAX_TOLERATED_STALL: Duration = Duration::from_secs(10);
 const MIN_TOLERATED_STALL: Duration = Duration::from_secs(1);
 /// So many stalls are never shed. The allocator keeps freed memory, so after one overload, every
 /// paused pager would otherwise be closed.
-pub(crate) const SPARED_STALLS: usize = 32;
+pub const SPARED_STALLS: usize = 32;
 /// The audit records of one sweep must fit into the audit log's queue.
 const MAX_SHED_PER_SWEEP: usize = 256;
 
 /// Returns the share of the memory limit that is in use, or `None` if there is no limit.
-pub(crate) type MemoryUse = fn() -> Option<f64>;
+pub type MemoryUse = fn() -> Option<f64>;
 
 /// The requests or connections to close in one sweep.
-pub(crate) struct Shedding<T> {
-    pub(crate) stalled: Vec<T>,
-    pub(crate) tolerated_stall: Duration,
+pub struct Shedding<T> {
+    pub stalled: Vec<T>,
+    pub tolerated_stall: Duration,
 }
 
 /// Chooses among `stalls`, each of which has its duration. Calls `memory_use` only if so many have
 /// stalled that its result matters. Those that `is_shed_last` selects are spared before any other.
-pub(crate) fn choose<T>(
+pub fn choose<T>(
     stalls: impl IntoIterator<Item = (Duration, T)>,
     is_shed_last: impl Fn(&T) -> bool,
     memory_use: MemoryUse,
@@ -87,19 +87,19 @@ fn tolerated_stall(used_share: f64) -> Option<Duration> {
 
 /// Measures a wait in one task, for a sweep in another.
 #[derive(Default)]
-pub(crate) struct Stopwatch(Mutex<Option<Instant>>);
+pub struct Stopwatch(Mutex<Option<Instant>>);
 
 impl Stopwatch {
-    pub(crate) fn restart(&self) {
+    pub fn restart(&self) {
         *lock(&self.0) = Some(Instant::now());
     }
 
-    pub(crate) fn stop(&self) {
+    pub fn stop(&self) {
         *lock(&self.0) = None;
     }
 
     /// Returns zero while the stopwatch is stopped.
-    pub(crate) fn elapsed(&self, now: Instant) -> Duration {
+    pub fn elapsed(&self, now: Instant) -> Duration {
         lock(&self.0).map_or(Duration::ZERO, |start| now.duration_since(start))
     }
 }

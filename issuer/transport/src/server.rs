@@ -58,7 +58,7 @@ pub enum ListenerRole {
     Health,
 }
 
-/// Connection limits. Request limits are in [`gatepass_api::limit`].
+/// Connection limits. Request limits are in `gatepass_api::limit`.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     pub role: ListenerRole,
@@ -219,7 +219,7 @@ pub async fn serve(
 pub struct Unfinished(JoinSet<()>);
 
 impl Unfinished {
-    pub(crate) async fn closed(&mut self) {
+    pub async fn closed(&mut self) {
         while self.0.join_next().await.is_some() {}
     }
 }
@@ -273,7 +273,7 @@ impl Acceptor {
 }
 
 /// Waits until `stopping` is true or its sender is dropped.
-pub(crate) async fn wait_for_stop(mut stopping: watch::Receiver<bool>) {
+pub async fn wait_for_stop(mut stopping: watch::Receiver<bool>) {
     // An error means that the sender was dropped, so the server has stopped too.
     let _was_signalled = stopping.wait_for(|stop| *stop).await.is_ok();
 }

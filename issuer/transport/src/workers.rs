@@ -31,7 +31,7 @@ thread_local! {
 }
 
 /// The number of the calling worker, from 1 to [`MAX_WORKERS`], or 0 on any other thread.
-pub(crate) fn current() -> usize {
+pub fn current() -> usize {
     NUMBER.get()
 }
 
@@ -55,7 +55,7 @@ pub struct Heartbeats(Vec<Arc<Mutex<Instant>>>);
 
 impl Heartbeats {
     /// Adds a worker, which must run the returned future. It never completes.
-    pub(crate) fn add(&mut self) -> impl Future<Output = ()> + use<> {
+    pub fn add(&mut self) -> impl Future<Output = ()> + use<> {
         let last = Arc::new(Mutex::new(Instant::now()));
         self.0.push(Arc::clone(&last));
         async move {
@@ -67,7 +67,7 @@ impl Heartbeats {
     }
 
     /// The number of a worker whose connections get no service.
-    pub(crate) fn stuck_worker(&self) -> Option<usize> {
+    pub fn stuck_worker(&self) -> Option<usize> {
         let index = self
             .0
             .iter()
@@ -107,7 +107,7 @@ impl Workers {
 
     /// Runs `task` on the worker that has the fewest tasks. A tie goes to the first, so a quiet
     /// replica keeps reusing that worker's connections to the API server.
-    pub(crate) fn spawn(
+    pub fn spawn(
         &self,
         tasks: &mut JoinSet<()>,
         task: impl Future<Output = ()> + Send + 'static,

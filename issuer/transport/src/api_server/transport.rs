@@ -39,11 +39,11 @@ type Outcome = Result<Response<Body>, BoxError>;
 
 /// Marks a request that the API server never times out, such as a watch or a shell.
 #[derive(Clone, Copy)]
-pub(crate) struct NoDeadline;
+pub struct NoDeadline;
 
 /// Marks the response to a read that was sent twice, for a caller that knows whose read it was.
 #[derive(Clone, Copy)]
-pub(crate) struct Repeated;
+pub struct Repeated;
 
 pub(super) struct Transport {
     pub(super) http1: Http1Pool,

@@ -8,7 +8,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 #[derive(Default)]
-pub(crate) struct Usage {
+pub struct Usage {
     is_authenticated: AtomicBool,
     uses: AtomicU64,
     first_used_at: OnceLock<Instant>,
@@ -17,7 +17,7 @@ pub(crate) struct Usage {
 
 impl Usage {
     /// Records activity, which postpones the idle timeout.
-    pub(crate) fn mark_used(&self) {
+    pub fn mark_used(&self) {
         if self.uses.fetch_add(1, Ordering::Relaxed) == 0 {
             self.first_used_at.get_or_init(Instant::now);
             self.first_use.notify_one();
@@ -32,7 +32,7 @@ impl Usage {
         self.is_authenticated.store(true, Ordering::Release);
     }
 
-    pub(crate) fn is_authenticated(&self) -> bool {
+    pub fn is_authenticated(&self) -> bool {
         self.is_authenticated.load(Ordering::Acquire)
     }
 

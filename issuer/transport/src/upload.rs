@@ -22,13 +22,13 @@ use crate::sync::lock;
 const SMALL_BODY_LEN: u64 = 16 * 1024;
 
 /// Whether a body is known to be too small to block its connection.
-pub(crate) fn is_small(body: &Body) -> bool {
+pub fn is_small(body: &Body) -> bool {
     body.is_end_stream() || matches!(body.size_hint().upper(), Some(..=SMALL_BODY_LEN))
 }
 
 /// The progress of a request's body. It does not keep the body alive.
 #[derive(Clone)]
-pub(crate) struct Upload(Arc<Mutex<State>>);
+pub struct Upload(Arc<Mutex<State>>);
 
 struct State {
     /// `None` once the upload was cancelled, or its reader has dropped it.
@@ -55,7 +55,7 @@ struct UploadBody(Arc<Mutex<State>>);
 
 impl Upload {
     /// Returns the upload of a request. The first call wraps the body.
-    pub(crate) fn of(request: &mut Request<Body>) -> Self {
+    pub fn of(request: &mut Request<Body>) -> Self {
         if let Some(upload) = request.extensions().get::<Self>() {
             return upload.clone();
         }
@@ -76,12 +76,12 @@ impl Upload {
         lock(&self.0).is_complete
     }
 
-    pub(crate) fn is_waiting_for_client(&self) -> bool {
+    pub fn is_waiting_for_client(&self) -> bool {
         lock(&self.0).waiting_for == WaitingFor::Client
     }
 
     /// How long the reader has not taken the next chunk.
-    pub(crate) fn stall(&self, now: Instant) -> Duration {
+    pub fn stall(&self, now: Instant) -> Duration {
         match lock(&self.0).waiting_for {
             WaitingFor::Reader(since) => now.duration_since(since),
             WaitingFor::Nobody | WaitingFor::Client => Duration::ZERO,

@@ -61,13 +61,13 @@ pub struct UserSlot(Arc<()>);
 
 impl UserSlot {
     /// The number of other slots in the same limit.
-    pub(crate) fn count_others(&self) -> usize {
+    pub fn count_others(&self) -> usize {
         Arc::strong_count(&self.0) - 1
     }
 }
 
 impl Connection {
-    pub(crate) fn new(
+    pub fn new(
         certificate: Option<ClientCertificate>,
         slot: Option<OwnedSemaphorePermit>,
         handle: ConnectionHandle,
@@ -89,8 +89,8 @@ impl Connection {
         }
     }
 
-    #[cfg(test)]
-    pub(crate) fn shared() -> Self {
+    #[cfg(any(test, feature = "testing"))]
+    pub fn shared() -> Self {
         Self::new(None, None, ConnectionHandle::default())
             .for_proxied_request([127, 0, 0, 1].into(), BodySlots::default())
     }
@@ -165,7 +165,7 @@ impl Connection {
 
     /// Whether the connection may stay open after the current response. See
     /// [`Self::reassign_user_slot`].
-    pub(crate) fn is_reusable(&self) -> bool {
+    pub fn is_reusable(&self) -> bool {
         lock(&self.state.user_slot).is_some()
     }
 

@@ -32,12 +32,12 @@ const V1: Layout = Layout {
 };
 
 /// Returns the share of the memory limit that is in use, or `None` if there is no limit.
-pub(crate) fn used_share() -> Option<f64> {
+pub fn used_share() -> Option<f64> {
     Some(sample()?.used_share())
 }
 
 /// Returns `None` if there is no limit, or if sockets do not count against it.
-pub(crate) fn socket_memory() -> Option<SocketMemory> {
+pub fn socket_memory() -> Option<SocketMemory> {
     sample()?.socket_memory()
 }
 

@@ -16,14 +16,14 @@ use super::tcp::SocketHandle;
 use crate::upload::{Upload, is_small};
 
 /// What a client sends to the API server. Dropping this cancels an unfinished upload.
-pub(crate) struct Input {
+pub struct Input {
     upload: Option<Upload>,
     socket: SocketHandle,
 }
 
 impl Input {
     /// Returns `None` for a request that has too little input to wait in a queue.
-    pub(crate) fn track(request: &mut Request<Body>) -> Option<Self> {
+    pub fn track(request: &mut Request<Body>) -> Option<Self> {
         let is_upload = !is_small(request.body());
         if !is_upload && !request.headers().contains_key(UPGRADE) {
             return None;
@@ -37,7 +37,7 @@ impl Input {
     }
 
     /// Discards the bytes that have not left this machine, even if the client has sent all of them.
-    pub(crate) fn discard(&self) {
+    pub fn discard(&self) {
         self.socket.reset();
     }
 }

@@ -11,7 +11,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Runs `test` `count` times at once, and returns the results of the runs that complete within
 /// `limit`. An error means that no server gave a result, so that run is retried. Fails only if there
 /// is no result at all.
-pub(crate) async fn sample<T, F>(
+pub async fn sample<T, F>(
     count: usize,
     limit: Duration,
     test: impl Fn() -> F,

@@ -55,7 +55,7 @@ const H2: &[u8] = b"h2";
 
 /// Marks a request that should use a shared connection.
 #[derive(Clone, Copy)]
-pub(crate) struct AllowMultiplexing;
+pub struct AllowMultiplexing;
 
 /// The HTTP/2 connections that accept new requests.
 pub(super) struct Http2Pool {

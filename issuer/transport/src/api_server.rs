@@ -15,8 +15,8 @@ mod read_ahead;
 mod sampling;
 mod shared_body;
 mod tcp;
-#[cfg(test)]
-pub(crate) mod test_support;
+#[cfg(any(test, feature = "testing"))]
+pub mod test_support;
 mod token;
 mod transport;
 
@@ -29,12 +29,12 @@ use axum::body::Body;
 use axum::http::header::AUTHORIZATION;
 use axum::http::uri::InvalidUri;
 use axum::http::{Request, Response, StatusCode};
-pub(crate) use batch::batched;
+pub use batch::batched;
 use gatepass_http::connector::proxy_from_environment;
 use gatepass_http::{CONNECT_TIMEOUT, causes, tls};
 use hyper_util::client::legacy as client;
 use impersonation::ImpersonationHeaders;
-pub(crate) use input::Input;
+pub use input::Input;
 use k8s_openapi::apimachinery::pkg::version::Info;
 use kube::Config;
 use kube::client::ConfigExt as _;
@@ -42,22 +42,22 @@ use kube::client::middleware::AuthLayer;
 use kube::config::{
     AuthInfo, Cluster as KubeconfigCluster, KubeConfigOptions, Kubeconfig, KubeconfigError,
 };
-pub(crate) use multiplex::AllowMultiplexing;
+pub use multiplex::AllowMultiplexing;
 use rustls::ClientConfig;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName};
-pub(crate) use sampling::sample;
+pub use sampling::sample;
 use tcp::HANDSHAKE_TIMEOUT;
 use token::TokenFile;
 use tower::util::{BoxCloneSyncService, option_layer};
 use tower::{BoxError, Layer as _, ServiceExt as _, service_fn};
 use transport::Transport;
-pub(crate) use transport::{NoDeadline, Repeated};
+pub use transport::{NoDeadline, Repeated};
 use url::Url;
 
 /// An HTTP client for the API server that authenticates with the configured credentials.
 #[derive(Clone)]
-pub(crate) struct ApiServer {
+pub struct ApiServer {
     service: BoxCloneSyncService<Request<Body>, Response<Body>, BoxError>,
     /// For requests that do not name a user themselves.
     impersonation: ImpersonationHeaders,
@@ -65,7 +65,7 @@ pub(crate) struct ApiServer {
 }
 
 /// A source of clients, for callers that care which of several API servers they reach.
-pub(crate) trait Connections: Send + Sync {
+pub trait Connections: Send + Sync {
     /// A client that reuses connections.
     fn client(&self) -> kube::Client;
 
@@ -82,7 +82,7 @@ pub(crate) trait Connections: Send + Sync {
 }
 
 /// The API server's address, with the issuer's credentials and connections for it.
-pub(crate) struct Endpoint {
+pub struct Endpoint {
     config: Config,
     tls: ClientConfig,
     server_name: ServerName<'static>,
@@ -94,7 +94,7 @@ pub(crate) struct Endpoint {
 }
 
 impl Endpoint {
-    pub(crate) fn new(config: &Config) -> Result<Self, kube::Error> {
+    pub fn new(config: &Config) -> Result<Self, kube::Error> {
         let tls = tls_config(config)?;
         let server_name = server_name(config)?;
 
@@ -163,14 +163,14 @@ impl Connections for Endpoint {
 }
 
 impl ApiServer {
-    pub(crate) fn new(config: &Config) -> Result<Self, kube::Error> {
+    pub fn new(config: &Config) -> Result<Self, kube::Error> {
         let endpoint = Endpoint::new(config)?;
         Ok(endpoint.api_server(Arc::clone(&endpoint.transport)))
     }
 
     /// A client with the same credentials and connections, which sends the impersonation settings
     /// of `user`.
-    pub(crate) fn impersonating(&self, user: &AuthInfo) -> Result<Self, kube::Error> {
+    pub fn impersonating(&self, user: &AuthInfo) -> Result<Self, kube::Error> {
         Ok(Self {
             impersonation: ImpersonationHeaders::new(user)?,
             ..self.clone()
@@ -179,14 +179,14 @@ impl ApiServer {
 
     /// A client that ignores the kubeconfig's `as`. It acts as the account that impersonates the
     /// gateway's users, so use it to ask about that account.
-    pub(crate) fn without_impersonation(&self) -> Self {
+    pub fn without_impersonation(&self) -> Self {
         Self {
             impersonation: ImpersonationHeaders::default(),
             ..self.clone()
         }
     }
 
-    pub(crate) fn into_client(self) -> kube::Client {
+    pub fn into_client(self) -> kube::Client {
         let Self {
             service,
             impersonation,
@@ -199,8 +199,8 @@ impl ApiServer {
     }
 
     /// An API server that is a function.
-    #[cfg(test)]
-    pub(crate) fn fake(
+    #[cfg(any(test, feature = "testing"))]
+    pub fn fake(
         respond: impl Fn(Request<Body>) -> Response<Body> + Clone + Send + Sync + 'static,
     ) -> Self {
         let service = service_fn(move |request| std::future::ready(Ok(respond(request))));
@@ -211,14 +211,14 @@ impl ApiServer {
         }
     }
 
-    pub(crate) async fn send(&self, request: Request<Body>) -> Result<Response<Body>, BoxError> {
+    pub async fn send(&self, request: Request<Body>) -> Result<Response<Body>, BoxError> {
         let request = self.impersonation.add_to(request);
         self.service.clone().oneshot(request).await
     }
 
     /// Whether the API server rejects the issuer's credentials. If it does, even public endpoints
     /// return 401.
-    pub(crate) async fn rejects_credentials(&self) -> bool {
+    pub async fn rejects_credentials(&self) -> bool {
         let request = Request::get("/version").body(Body::empty());
         let response = self.send(request.expect("the request is valid")).await;
         response.is_ok_and(|response| response.status() == StatusCode::UNAUTHORIZED)
@@ -227,7 +227,7 @@ impl ApiServer {
 
 /// Builds a client configuration without credentials. If `ca_bundle` (PEM) is `None`, the system's
 /// CAs are trusted.
-pub(crate) fn anonymous_config(url: &str, ca_bundle: Option<&str>) -> Result<Config, InvalidUri> {
+pub fn anonymous_config(url: &str, ca_bundle: Option<&str>) -> Result<Config, InvalidUri> {
     let mut config = Config::new(url.parse()?);
     config.root_cert = ca_bundle.map(|pem| {
         CertificateDer::pem_slice_iter(pem.as_bytes())
@@ -238,18 +238,18 @@ pub(crate) fn anonymous_config(url: &str, ca_bundle: Option<&str>) -> Result<Con
     Ok(config)
 }
 
-pub(crate) fn client(config: &Config) -> Result<kube::Client, kube::Error> {
+pub fn client(config: &Config) -> Result<kube::Client, kube::Error> {
     Ok(ApiServer::new(config)?.into_client())
 }
 
 /// Returns the API server's effective minor version, such as 36, or `u32::MAX` if it is unknown.
-pub(crate) async fn minor_version(client: &kube::Client) -> Result<u32, kube::Error> {
+pub async fn minor_version(client: &kube::Client) -> Result<u32, kube::Error> {
     Ok(effective_minor(&client.apiserver_version().await?).unwrap_or(u32::MAX))
 }
 
 /// With `--emulated-version`, features follow the emulated version, while `gitVersion` still names
 /// the binary.
-pub(crate) fn effective_minor(version: &Info) -> Option<u32> {
+pub fn effective_minor(version: &Info) -> Option<u32> {
     let minors = [
         version.emulation_minor.as_deref(),
         version.git_version.split('.').nth(1),
@@ -260,7 +260,7 @@ pub(crate) fn effective_minor(version: &Info) -> Option<u32> {
 }
 
 /// kube's TLS configuration, extended to accept a pinned self-signed certificate as kubectl does.
-pub(crate) fn tls_config(config: &Config) -> Result<ClientConfig, kube::Error> {
+pub fn tls_config(config: &Config) -> Result<ClientConfig, kube::Error> {
     let mut tls = config.rustls_client_config()?;
     // In a pod, kube installs a verifier that reloads the cluster's CA file. Do not replace that
     // verifier.
@@ -288,7 +288,7 @@ fn host(config: &Config) -> &str {
 
 /// Timeout for a new connection. It is shorter if no DNS lookup is needed, as in a pod, where the
 /// API server's URL has an IP address.
-pub(crate) fn connect_timeout(config: &Config) -> Duration {
+pub fn connect_timeout(config: &Config) -> Duration {
     if config.proxy_url.is_none() && host(config).parse::<IpAddr>().is_ok() {
         HANDSHAKE_TIMEOUT
     } else {
@@ -296,7 +296,7 @@ pub(crate) fn connect_timeout(config: &Config) -> Duration {
     }
 }
 
-pub(crate) fn current_cluster(kubeconfig: &Kubeconfig) -> Option<&KubeconfigCluster> {
+pub fn current_cluster(kubeconfig: &Kubeconfig) -> Option<&KubeconfigCluster> {
     let name = kubeconfig.current_context.as_ref()?;
     let context = kubeconfig
         .contexts
@@ -311,9 +311,7 @@ pub(crate) fn current_cluster(kubeconfig: &Kubeconfig) -> Option<&KubeconfigClus
 }
 
 /// Builds the client configuration for a kubeconfig's current context.
-pub(crate) async fn config_from_kubeconfig(
-    kubeconfig: Kubeconfig,
-) -> Result<Config, KubeconfigError> {
+pub async fn config_from_kubeconfig(kubeconfig: Kubeconfig) -> Result<Config, KubeconfigError> {
     let proxy = current_cluster(&kubeconfig).and_then(|cluster| cluster.proxy_url.clone());
     let mut config =
         Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await?;
@@ -331,7 +329,7 @@ pub(crate) async fn config_from_kubeconfig(
 }
 
 /// Whether a request failed before any of it reached the API server.
-pub(crate) fn was_not_sent(error: &(dyn Error + 'static)) -> bool {
+pub fn was_not_sent(error: &(dyn Error + 'static)) -> bool {
     causes(error).any(|cause| cause.downcast_ref().is_some_and(client::Error::is_connect))
 }
 
