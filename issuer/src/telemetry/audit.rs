@@ -24,11 +24,6 @@ const MAX_DETAIL_LEN: usize = 1024;
 #[derive(Debug)]
 pub struct Audited(());
 
-#[cfg(test)]
-impl Audited {
-    pub(crate) const FOR_TESTS: Self = Self(());
-}
-
 /// The queue was full, or writing the record failed or timed out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("failed to write the audit record")]

@@ -10,7 +10,7 @@ use gatepass_core::token::csr::VerifiedCsr;
 use gatepass_core::token::id_token;
 
 use super::*;
-use crate::telemetry::audit::Audited;
+use crate::telemetry::audit::{Audited, Event, Record};
 
 pub(super) fn issuer() -> TestIssuer {
     issuer_with(|yaml| yaml)
@@ -22,6 +22,23 @@ fn issuer_with(change: fn(String) -> String) -> TestIssuer {
         let yaml = yaml.replace("authority: serving-ca.crt", "certificate: serving-ca.crt");
         change(yaml) + "gateway: {}\nweb: {clientId: browsers}\n"
     })
+}
+
+/// Writes a record to a log in memory, which is the only way to get the proof.
+async fn audited() -> Audited {
+    let (log, _writer) = AuditLog::start(MemorySink::default()).unwrap();
+    let record = Record {
+        time: NOW.to_rfc3339(),
+        event: Event::CertificateIssued,
+        request_id: "",
+        remote: "",
+        cluster: "",
+        refusal: None,
+        context: &AuditContext::default(),
+        certificate: None,
+        gateway_request: None,
+    };
+    log.record(&record).await.unwrap()
 }
 
 /// Returns the gateway token for a login that started with `nonce`. `changes` is merged into the ID
@@ -56,7 +73,7 @@ pub(super) async fn log_in(
         .signer
         .sign(&approved)
         .await?
-        .to_token(&Audited::FOR_TESTS))
+        .to_token(&audited().await))
 }
 
 async fn browser_credential(
