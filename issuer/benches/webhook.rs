@@ -15,15 +15,15 @@ use data_encoding::{BASE64, HEXLOWER};
 use gatepass_api::revocation::{RevocationSpec, Target};
 use gatepass_core::policy::revocation::{Mode, RevocationCache, RevocationView, ValidRevocation};
 use gatepass_core::timestamp::Timestamp;
+use gatepass_enforcement::audit::AuditLog;
+use gatepass_enforcement::kubernetes::clients::Clients;
 use gatepass_issuer::app::App;
 use gatepass_issuer::cli::{Cli, Command};
 use gatepass_issuer::config::active::ActiveConfig;
 use gatepass_issuer::config::{RuntimeConfig, Webhooks};
-use gatepass_issuer::kubernetes::clients::Clients;
 use gatepass_issuer::kubernetes::kubeconfig::client_config;
 use gatepass_issuer::oidc::jwks::JwksSources;
 use gatepass_issuer::routes::webhooks_router;
-use gatepass_issuer::telemetry::audit::AuditLog;
 use gatepass_transport::server::{self, Limits, ListenerRole};
 use gatepass_transport::workers::Workers;
 use rustls::pki_types::pem::PemObject;
@@ -286,7 +286,7 @@ fn spawn_server(router: Router, webhooks: &Webhooks) -> std::net::SocketAddr {
         shutdown_timeout: Duration::from_secs(1),
         memory_use: || None,
         socket_memory: || None,
-        clock: gatepass_issuer::clock::system_time,
+        clock: gatepass_enforcement::clock::system_time,
     };
     std::thread::spawn(move || {
         let _runtime_guard = runtime.enter();

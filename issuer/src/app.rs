@@ -8,21 +8,21 @@ use std::time::Duration;
 use gatepass_core::policy::detection::{Analysis, Event, Finding};
 use gatepass_core::policy::revocation::RevocationCache;
 use gatepass_core::timestamp::Timestamp;
+use gatepass_enforcement::activity::ActivityTracker;
+use gatepass_enforcement::audit::AuditLog;
+use gatepass_enforcement::clock::Clock;
+use gatepass_enforcement::gateway::{Observation, Services};
+use gatepass_enforcement::kubernetes::clients::Clients;
+use gatepass_enforcement::metrics::Metrics;
+use gatepass_enforcement::revocations::RevocationRecorder;
 
-use crate::clock::Clock;
 use crate::config::active::SharedConfig;
 use crate::detached::DetachedTasks;
-use crate::gateway::{Observation, Services};
 use crate::kubernetes::claim::Claims;
-use crate::kubernetes::clients::Clients;
 use crate::kubernetes::sudo_requests::SudoRequests;
 use crate::notifications::{Notifier, Outbox};
-use crate::revocations::RevocationRecorder;
 use crate::store::Store;
-use crate::telemetry::activity::ActivityTracker;
-use crate::telemetry::audit::AuditLog;
 use crate::telemetry::findings::FindingReporter;
-use crate::telemetry::metrics::Metrics;
 
 /// The state that all handlers share.
 #[derive(Clone)]

@@ -3,8 +3,7 @@
 //! - `serve` starts the listeners and background tasks. Before that, `missing_cas` creates the CA
 //!   certificates that do not exist yet.
 //! - [`init`] writes an initial configuration with its keys.
-//! - [`check`] probes the services that logins depend on. It shares `impersonation_probe` with
-//!   `serve`.
+//! - [`check`] probes the services that logins depend on.
 //! - `rotate` starts a key rotation, and waits for the replicas.
 //! - `whois` previews the mapped username and groups.
 //! - `fleet_entry` prints the cluster's entry for a fleet file.
@@ -12,7 +11,6 @@
 
 pub mod check;
 mod fleet_entry;
-mod impersonation_probe;
 pub mod init;
 mod missing_cas;
 mod rotate;
@@ -26,6 +24,7 @@ use std::sync::Arc;
 use check::CheckResult;
 use fleet_entry::FleetEntryError;
 use gatepass_core::timestamp::Timestamp;
+use gatepass_enforcement::clock::Clock;
 use gatepass_recordings::{Console, RecordingsCommand, RecordingsError};
 use gatepass_terminal::{Screen, Tone};
 use init::InitError;
@@ -35,7 +34,6 @@ use whois::WhoisError;
 use crate::ca::keys::secret::SecretError;
 use crate::ca::publish::PublishError;
 use crate::cli::{Cli, Command};
-use crate::clock::Clock;
 use crate::config::authenticators::email_scope_warnings;
 use crate::config::kubeconfig::{ca_hash, render_kubeconfig, setup_line};
 use crate::config::{ConfigError, Configuration, InvalidSetting, RuntimeConfig};

@@ -3,9 +3,10 @@
 use std::process::ExitCode;
 
 use clap::Parser;
+use gatepass_enforcement::clock;
 use gatepass_issuer::cli::{Cli, Command};
+use gatepass_issuer::commands;
 use gatepass_issuer::telemetry::log;
-use gatepass_issuer::{clock, commands};
 use gatepass_terminal::{Screen, Tone, wait};
 
 fn main() -> ExitCode {

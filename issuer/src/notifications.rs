@@ -26,12 +26,12 @@ use gatepass_api::sudo::SudoRequest;
 use gatepass_core::cluster::Cluster;
 use gatepass_core::policy::detection::Event;
 use gatepass_core::timestamp::Timestamp;
+use gatepass_enforcement::metrics::{Metrics, NotificationOutcome};
 use message::Message;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use crate::config::active::SharedConfig;
-use crate::telemetry::metrics::{Metrics, NotificationOutcome};
 
 /// The capacity of each of the two queues.
 const QUEUE_SIZE: usize = 256;

@@ -33,6 +33,7 @@ use axum::{Extension, Router};
 use futures_util::FutureExt as _;
 use futures_util::future::Either;
 use gatepass_api::{Code, path};
+use gatepass_enforcement::gateway::Gateway;
 pub use health::{Health, health_router};
 use problem::Problem;
 pub(crate) use replicas::unreachable_replicas;
@@ -41,7 +42,6 @@ use tokio::task::JoinSet;
 use tower::{ServiceExt as _, service_fn};
 
 use crate::app::App;
-use crate::gateway::Gateway;
 
 /// Builds the router for clients and identity providers. If there is a gateway, it forwards
 /// Kubernetes API requests to the API server. The other routes then run on the current runtime,

@@ -1,4 +1,4 @@
-//! Runs the [view and the writer](crate::revocations) of revocations, together with the upkeep on
+//! Runs the [view and the writer](gatepass_enforcement::revocations) of revocations, together with the upkeep on
 //! which enforcement does not depend: [`report`] writes the status of revocations, and [`sweep`]
 //! deletes expired objects.
 
@@ -14,16 +14,16 @@ use std::sync::Arc;
 
 use gatepass_api::revocation::KIND;
 use gatepass_core::policy::revocation::RevocationCache;
+use gatepass_enforcement::clock::Clock;
+use gatepass_enforcement::kubernetes::clients::Clients;
+use gatepass_enforcement::kubernetes::resource::ResourceClient;
+use gatepass_enforcement::revocations::{StatusQueue, View, Writer};
 use report::StatusReporter;
 pub(crate) use seen::Sighting;
 use sweep::Sweeper;
 use tokio::task::JoinSet;
 
-use crate::clock::Clock;
-use crate::kubernetes::clients::Clients;
-use crate::kubernetes::resource::ResourceClient;
 use crate::kubernetes::sudo_requests::SudoRequests;
-use crate::revocations::{StatusQueue, View, Writer};
 
 /// The parts of a replica that read and write `Revocation` objects.
 pub struct Store {

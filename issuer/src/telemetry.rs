@@ -1,13 +1,7 @@
-//! Audit records, metrics and other information for operators.
+//! Information for operators. The audit log and the metrics are in `gatepass-enforcement`.
 //!
-//! - [`audit`] writes the audit log. A certificate is released only after its record is stored.
 //! - [`log`] writes the issuer's own log, without blocking requests.
-//! - [`metrics`] exposes Prometheus metrics.
 //! - [`findings`] reports the use of suspicious certificates.
-//! - [`activity`] tracks recent sessions and refusals in memory, for `kubectl gatepass who`.
 
-pub mod activity;
-pub mod audit;
 pub mod findings;
 pub mod log;
-pub mod metrics;

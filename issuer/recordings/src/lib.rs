@@ -6,7 +6,7 @@
 //! are never modified, so a recording stays readable if its replica is killed.
 //!
 //! Start at [`cast`] for the format, or at [`run`] for the command. The recorder is part of the
-//! gateway, in `issuer/src/gateway/recording.rs`.
+//! gateway, in `issuer/enforcement/src/gateway/recording.rs`.
 //!
 //! | module | contents |
 //! |---|---|

@@ -13,6 +13,10 @@ use data_encoding::BASE64;
 use futures_util::TryStreamExt as _;
 use gatepass_core::audit_context::AuditContext;
 use gatepass_core::timestamp::Timestamp;
+use gatepass_enforcement::audit::{AuditLog, Event, Record};
+use gatepass_enforcement::clock::Clock;
+use gatepass_enforcement::kubernetes::object::Object;
+use gatepass_enforcement::kubernetes::resource::{ResourceClient, WatchChange};
 use kube::Client;
 use kube::api::{
     Api, ApiResource, DynamicObject, GroupVersionKind, ListParams, Patch, PatchParams,
@@ -23,11 +27,6 @@ pub(crate) use pod_ca::PodCa;
 use serde_json::{Value, json};
 use tower::BoxError;
 use x509_parser::prelude::{FromDer as _, X509CertificationRequest};
-
-use crate::clock::Clock;
-use crate::kubernetes::object::Object;
-use crate::kubernetes::resource::{ResourceClient, WatchChange};
-use crate::telemetry::audit::{AuditLog, Event, Record};
 
 const GROUP: &str = "certificates.k8s.io";
 const SIGNER_NAME: &str = "gatepass.dev/service";

@@ -10,6 +10,7 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use gatepass_enforcement::kubernetes::failure::error_message;
 use gatepass_text::Reader;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
@@ -20,7 +21,6 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::pki;
-use crate::kubernetes::failure::error_message;
 use crate::kubernetes::in_cluster;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -135,11 +135,11 @@ mod tests {
     use data_encoding::BASE64;
     use gatepass_algorithm::KeyAlgorithm;
     use gatepass_core::timestamp::Timestamp;
+    use gatepass_enforcement::kubernetes::fake::FakeApiServer;
     use serde_json::json;
     use tempfile::NamedTempFile;
 
     use super::*;
-    use crate::kubernetes::fake::FakeApiServer;
 
     /// The fake API server stores objects by name alone, so Secrets and ConfigMaps each need their
     /// own server.

@@ -24,12 +24,12 @@ use gatepass_core::flows::credential::CredentialIds;
 use gatepass_core::flows::exchange::ApprovedCertificate;
 use gatepass_core::refusal::Refusal;
 use gatepass_core::timestamp::Timestamp;
+use gatepass_enforcement::audit::Audited;
 use key_service::verified_signature;
 pub(crate) use key_service::{KeyMatch, KeyService, compare_key, create_ca};
 pub use vault::Vault;
 
 use super::private_key;
-use crate::telemetry::audit::Audited;
 
 /// The CA that signs user certificates.
 pub struct Signer {

@@ -27,6 +27,10 @@ use gatepass_core::cluster::Cluster;
 use gatepass_core::encoding::escape::sanitize;
 use gatepass_core::policy::revocation::{Mode, RevocationCache};
 use gatepass_core::timestamp::Timestamp;
+use gatepass_enforcement::clock::Clock;
+use gatepass_enforcement::gateway::Recording;
+use gatepass_enforcement::kubernetes::clients::Clients;
+use gatepass_enforcement::revocations::View;
 use gatepass_terminal::wait::wait_for;
 use gatepass_transport::api_server::ApiServer;
 use gatepass_transport::https::{self, root_cause};
@@ -35,13 +39,9 @@ use kube::api::{Api, PostParams};
 use tokio_rustls::rustls;
 
 use crate::ca::signer::Signer;
-use crate::clock::Clock;
 use crate::config::{Configuration, RuntimeConfig};
-use crate::gateway::Recording;
-use crate::kubernetes::clients::Clients;
 use crate::kubernetes::kubeconfig::{ConnectError, client_config};
 use crate::kubernetes::sudo_requests::SudoRequests;
-use crate::revocations::View;
 
 const LABEL_WIDTH: usize = 9;
 

@@ -11,6 +11,11 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use gatepass_core::policy::revocation::RevocationCache;
+use gatepass_enforcement::audit::AuditLog;
+use gatepass_enforcement::clock::{self, Clock};
+use gatepass_enforcement::gateway::Gateway;
+use gatepass_enforcement::impersonation_probe::monitor::Monitor;
+use gatepass_enforcement::kubernetes::clients::Clients;
 use gatepass_transport::server::{
     self, Limits, ListenerRole, Readiness, WEBHOOK_SHUTDOWN_TIME, wait_for_stop,
 };
@@ -24,24 +29,19 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::impersonation_probe::monitor::Monitor;
 use super::{CommandError, io_error, missing_cas};
 use crate::app::App;
 use crate::ca::keys::secret::{self, KeySecret};
 use crate::ca::pods::PodSigner;
 use crate::ca::publish::CaPublisher;
-use crate::clock::{self, Clock};
 use crate::config::authenticators::email_scope_warnings;
 use crate::config::key_loader::ConfiguredLoader;
 use crate::config::reload::{ReloadTargets, Reloader};
 use crate::config::{Configuration, RuntimeConfig};
-use crate::gateway::Gateway;
 use crate::key_rotation::Installation;
-use crate::kubernetes::clients::Clients;
 use crate::kubernetes::kubeconfig::{ConnectError, client_config};
 use crate::oidc::jwks::JwksSources;
 use crate::routes::{self, Health};
-use crate::telemetry::audit::AuditLog;
 
 /// The timeout for the TLS handshake, and for the request headers.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use gatepass_core::cluster::Cluster;
 use gatepass_core::policy::detection::DetectionRules;
+use gatepass_enforcement::gateway::{Recording, Settings};
 
 use crate::ca::signer::Signer;
 use crate::config::expiry::Expiry;
 use crate::config::sections::key_rotation::LoadedKeys;
 use crate::config::serving_chain::ServingChain;
 use crate::config::{Notifications, RuntimeConfig, Web};
-use crate::gateway::{Recording, Settings};
 use crate::oidc::jwks::JwksSources;
 
 /// The objects that request handlers use, built from the active configuration.

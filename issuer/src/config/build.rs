@@ -14,6 +14,7 @@ use gatepass_core::policy::pattern::{Pattern, Patterns};
 use gatepass_core::policy::revocation::Mode;
 use gatepass_core::timestamp::Timestamp;
 use gatepass_core::token::marker::{MIN_KEY_BYTES, MarkerKey, MarkerKeys};
+use gatepass_enforcement::gateway::Recording;
 use gatepass_transport::server::{
     AnyClientVerifier, ClientAuthMode, ClientCa, ListenerConfig, TerminatingProxies, TlsError,
     TlsVersion, server_config,
@@ -42,7 +43,6 @@ use crate::ca::pki::{self, PemPair};
 use crate::ca::pods::PodCa;
 use crate::ca::private_key;
 use crate::ca::signer::{CaCertificate, Signer};
-use crate::gateway::Recording;
 
 #[derive(Debug)]
 pub struct RuntimeConfig {

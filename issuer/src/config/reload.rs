@@ -13,13 +13,13 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use gatepass_core::timestamp::Timestamp;
+use gatepass_enforcement::clock::Clock;
 use gatepass_transport::server::SharedListenerConfig;
 use serde::{Serialize, Serializer};
 use tokio::signal::unix::Signal;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
-use crate::clock::Clock;
 use crate::config::active::{ActiveConfig, SharedConfig};
 use crate::config::sections::signer::SignerConfig;
 use crate::config::{

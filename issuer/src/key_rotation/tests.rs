@@ -3,13 +3,13 @@
 mod algorithms;
 
 use gatepass_core::cluster::TrustedKeys;
+use gatepass_enforcement::kubernetes::fake::FakeApiServer;
 use serde_json::{Value, json};
 
 use super::*;
 use crate::ca::keys::secret::dropped::DroppedKeys;
 use crate::ca::keys::secret::entries::fingerprints;
 use crate::config::{Configuration, RuntimeConfig};
-use crate::kubernetes::fake::FakeApiServer;
 use crate::routes::tests::{NOW, TestIssuer};
 
 const DAY: i64 = 24 * 3600;

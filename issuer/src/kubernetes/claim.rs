@@ -5,14 +5,13 @@
 //! which time the certificate has expired.
 
 use gatepass_break_glass::certificate::GROUP;
+use gatepass_enforcement::kubernetes::clients::Clients;
+use gatepass_enforcement::kubernetes::failure::error_message;
 use k8s_openapi::api::core::v1::{Event, EventSource, ObjectReference};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::Client;
 use kube::api::{Api, PostParams};
 use kube::core::response::reason::ALREADY_EXISTS;
-
-use super::clients::Clients;
-use super::failure::error_message;
 
 #[derive(Debug, PartialEq, Eq)]
 #[must_use]

@@ -12,16 +12,15 @@ use gatepass_core::policy::user::UserSession;
 use gatepass_core::refusal::Refusal;
 use gatepass_core::timestamp::Timestamp;
 use gatepass_core::token::marker::MarkerKeys;
+use gatepass_enforcement::kubernetes::clients::Clients;
+use gatepass_enforcement::kubernetes::failure::error_message;
+use gatepass_enforcement::kubernetes::hedge::{CallError as _, HEDGE_DELAY, hedged};
+use gatepass_enforcement::kubernetes::lookup::get_if_exists;
+use gatepass_enforcement::kubernetes::object::Object;
+use gatepass_enforcement::kubernetes::resource::{ResourceClient, WatchChange};
 use kube::api::{DeleteParams, ListParams, ObjectMeta, PostParams, ResourceExt as _, WatchParams};
 use kube::core::response::reason::CONFLICT;
 use tokio::time::Instant;
-
-use super::clients::Clients;
-use super::failure::error_message;
-use super::hedge::{CallError as _, HEDGE_DELAY, hedged};
-use super::lookup::get_if_exists;
-use super::object::Object;
-use super::resource::{ResourceClient, WatchChange};
 
 const KIND: &str = "SudoRequest";
 /// The label that holds the requester's subject ID.

@@ -195,10 +195,10 @@ fn evaluate(entry: &'static str, status: SubjectAccessReviewStatus) -> ProbeResu
 mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
+    use gatepass_enforcement::kubernetes::fake::FakeApiServer;
     use serde_json::json;
 
     use super::*;
-    use crate::kubernetes::fake::FakeApiServer;
 
     /// Sends each new connection to the next server.
     struct RoundRobin(Vec<Client>, AtomicUsize);

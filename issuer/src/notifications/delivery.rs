@@ -10,15 +10,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use gatepass_enforcement::clock::Clock;
+use gatepass_enforcement::metrics::{Metrics, NotificationOutcome};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::message::{Message, MessageKind};
 use super::webhook::{self, SendFailure};
-use crate::clock::Clock;
 use crate::config::active::SharedConfig;
 use crate::kubernetes::claim::{Claim, Claims};
-use crate::telemetry::metrics::{Metrics, NotificationOutcome};
 
 /// The pause after each attempt. Slack allows one message a second. Teams allows four, but only 60
 /// in 30 seconds.

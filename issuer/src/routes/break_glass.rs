@@ -12,14 +12,14 @@ use gatepass_api::gateway::MESSAGE_PREFIX;
 use gatepass_core::audit_context::AuditContext;
 use gatepass_core::flows::credential::EvidenceError;
 use gatepass_core::timestamp::Timestamp;
+use gatepass_enforcement::audit::{BreakGlassGrant, Event, GatewayDetails, Record};
+use gatepass_enforcement::gateway::CredentialSource;
 use gatepass_transport::server::Connection;
 use gatepass_transport::sync::lock;
 
 use super::problem::Problem;
 use super::request_context::RequestContext;
 use crate::app::App;
-use crate::gateway::CredentialSource;
-use crate::telemetry::audit::{BreakGlassGrant, Event, GatewayDetails, Record};
 
 /// The credential IDs for which this replica has written a record, with their expiry. Only a quorum
 /// can add an entry.

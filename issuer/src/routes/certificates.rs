@@ -12,6 +12,7 @@ use gatepass_core::policy::mapping::{self, NameKind};
 use gatepass_core::policy::sudo::RoleRequest;
 use gatepass_core::refusal::Refusal;
 use gatepass_core::timestamp::Timestamp;
+use gatepass_enforcement::audit::{Audited, CertificateDetails, Event, Record, Unavailable};
 
 use super::problem::Problem;
 use super::request_context::RequestContext;
@@ -19,7 +20,6 @@ use super::sudo::Deadline;
 use crate::app::App;
 use crate::ca::signer::SignedCertificate;
 use crate::store::Sighting;
-use crate::telemetry::audit::{Audited, CertificateDetails, Event, Record, Unavailable};
 
 /// `POST /v1/certificates`.
 pub(super) async fn issue(

@@ -9,15 +9,15 @@ use axum::routing::get;
 use axum::{Json, Router};
 use gatepass_core::policy::revocation::{MAX_VIEW_AGE, Mode, RevocationCache};
 use gatepass_core::timestamp::Timestamp;
+use gatepass_enforcement::clock::Clock;
+use gatepass_enforcement::metrics::{self, Metrics};
 use gatepass_transport::server::Readiness;
 use gatepass_transport::workers::Heartbeats;
 use serde::Serialize;
 
-use crate::clock::Clock;
 use crate::config::active::SharedConfig;
 use crate::config::expiry::Expiry;
 use crate::config::reload::ConfigurationStatus;
-use crate::telemetry::metrics::{self, Metrics};
 
 /// The state that the health endpoints report.
 #[derive(Clone)]

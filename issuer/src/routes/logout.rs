@@ -12,14 +12,14 @@ use gatepass_core::cluster::Cluster;
 use gatepass_core::encoding::request_body;
 use gatepass_core::flows::logout::{Logout, NewRevocation};
 use gatepass_core::refusal::Refusal;
+use gatepass_enforcement::audit::{Event, Record, RefusalDetails};
+use gatepass_enforcement::revocations::Writer;
 use serde_json::json;
 use tokio::time::sleep;
 
 use super::problem::Problem;
 use super::request_context::RequestContext;
 use crate::app::App;
-use crate::revocations::Writer;
-use crate::telemetry::audit::{Event, Record, RefusalDetails};
 
 /// The timeout for writing a logout's revocation, including the wait for the user's other logouts.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);

@@ -7,10 +7,9 @@ use axum::http::header::{AUTHORIZATION, CONNECTION, SEC_WEBSOCKET_ACCEPT, UPGRAD
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use gatepass_api::gateway::probe::{CLIENT_NAME, Received};
+use gatepass_enforcement::gateway::websocket_accept;
 use gatepass_transport::server::{ClientName, Connection};
 use hyper::upgrade::OnUpgrade;
-
-use crate::gateway::websocket_accept;
 
 /// Accepts an upgrade request, or else describes what arrived. The request is not authenticated, so
 /// the response must not echo any request header values.

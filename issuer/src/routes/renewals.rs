@@ -10,12 +10,12 @@ use axum::{Extension, Json};
 use gatepass_api::Code;
 use gatepass_api::gateway::renewal::{RenewalRequest, RenewalResponse};
 use gatepass_core::flows::credential::AccessDenied;
+use gatepass_enforcement::gateway::Gateway;
 
 use super::problem::Problem;
 use super::replicas::{REPLICA_ID, call_all};
 use super::request_context::RequestContext;
 use crate::app::App;
-use crate::gateway::Gateway;
 
 /// Applies a renewal only to the replica that receives it.
 pub(super) const LOCAL_PATH: &str = "/v1/renewals/here";

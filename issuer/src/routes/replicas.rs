@@ -15,6 +15,7 @@ use gatepass_api::people::{ActiveSession, Activity};
 use gatepass_core::cluster::Cluster;
 use gatepass_core::timestamp::Timestamp;
 use gatepass_core::token::marker::MacDomain;
+use gatepass_enforcement::gateway::Gateway;
 use gatepass_transport::{api_server, https};
 use serde::de::{DeserializeOwned, IgnoredAny};
 use tokio::net::lookup_host;
@@ -24,7 +25,6 @@ use tower::util::rng::{HasherRng, Rng as _};
 
 use super::problem::Problem;
 use crate::app::App;
-use crate::gateway::Gateway;
 
 pub(super) const PATH: &str = "/v1/people/here";
 /// The header that authenticates a request from another replica. It contains a timestamp and its

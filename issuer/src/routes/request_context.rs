@@ -11,6 +11,7 @@ use gatepass_core::flows::exchange::RawRequest;
 use gatepass_core::refusal::Refusal;
 use gatepass_core::timestamp::Timestamp;
 use gatepass_core::token::id_token::KeySets;
+use gatepass_enforcement::audit::{Event, Record, RefusalDetails};
 use gatepass_transport::server::{Connection, RemoteAddr};
 
 use super::body;
@@ -18,7 +19,6 @@ use super::problem::{Problem, RequestId};
 use crate::app::App;
 use crate::config::active::ActiveConfig;
 use crate::store::Sighting;
-use crate::telemetry::audit::{Event, Record, RefusalDetails};
 
 pub(super) struct RequestContext {
     pub(super) body: Vec<u8>,

@@ -16,14 +16,14 @@ use gatepass_core::policy::sudo::{Error, RoleRequest};
 use gatepass_core::refusal::Refusal;
 use gatepass_core::timestamp::Timestamp;
 use gatepass_core::token::marker::MacDomain;
+use gatepass_enforcement::audit::Event;
+use gatepass_enforcement::kubernetes::clients::MAX_WRITE_ATTEMPTS;
 use tokio::time::{Instant, timeout_at};
 
 use super::problem::Problem;
 use super::request_context::RequestContext;
 use crate::app::App;
-use crate::kubernetes::clients::MAX_WRITE_ATTEMPTS;
 use crate::kubernetes::sudo_requests::{StoredRequest, WriteOutcome};
-use crate::telemetry::audit::Event;
 
 /// Maximum number of requests in a list response.
 const MAX_LISTED_REQUESTS: usize = 500;

@@ -31,19 +31,20 @@ use gatepass_core::policy::key_rotation::{self, Keys, Rotation, VerifyingKeys};
 use gatepass_core::policy::revocation::RevocationCache;
 use gatepass_core::timestamp::Timestamp;
 use gatepass_core::token::id_token::KeySet;
+use gatepass_enforcement::audit::AuditLog;
+use gatepass_enforcement::clock::Clock;
+use gatepass_enforcement::kubernetes::fake::FakeApiServer;
+use gatepass_enforcement::testing::MemorySink;
 use http_body_util::BodyExt;
 use serde_json::{Value, json};
 use tower::ServiceExt;
 
 use super::*;
 use crate::cli::{Cli, Command};
-use crate::clock::Clock;
 use crate::config::active::ActiveConfig;
 use crate::config::{Configuration, LoadedKeys, RuntimeConfig};
-use crate::kubernetes::fake::FakeApiServer;
 use crate::notifications::Outbox;
 use crate::oidc::jwks::JwksSources;
-use crate::telemetry::audit::{AuditLog, Sink};
 
 pub(crate) const NOW: Timestamp = Timestamp::from_unix(1_790_000_000);
 pub(super) const ISSUER: &str = "https://idp.test";
@@ -54,34 +55,6 @@ pub(super) const CLIENT: &str = "gatepass";
 pub(super) static IDP: LazyLock<Idp> = LazyLock::new(|| Idp::new(ISSUER));
 pub(super) static OTHER_IDP: LazyLock<Idp> = LazyLock::new(|| Idp::new(OTHER_ISSUER));
 static CSR: LazyLock<String> = LazyLock::new(|| fakes::csr(CsrKey::P256));
-
-/// An in-memory audit sink. Writes fail if `broken` is set.
-#[derive(Clone, Default)]
-pub(crate) struct MemorySink {
-    pub(crate) lines: Arc<Mutex<Vec<u8>>>,
-    pub(super) broken: bool,
-}
-
-impl Sink for MemorySink {
-    fn write_lines(&mut self, lines: &[u8]) -> std::io::Result<()> {
-        if self.broken {
-            return Err(std::io::Error::other("disk full"));
-        }
-        self.lines.lock().unwrap().extend_from_slice(lines);
-        Ok(())
-    }
-}
-
-impl MemorySink {
-    pub(crate) fn records(&self) -> Vec<Value> {
-        let lines = self.lines.lock().unwrap();
-        lines
-            .split(|byte| *byte == b'\n')
-            .filter(|line| !line.is_empty())
-            .map(|line| serde_json::from_slice(line).unwrap())
-            .collect()
-    }
-}
 
 /// An issuer as `init` configures it, with the changes a test makes to `issuer.yaml`.
 pub(crate) struct TestIssuer {

@@ -14,6 +14,12 @@ use gatepass_api::revocation::{CHECKED, KIND};
 use gatepass_core::cluster::Cluster;
 use gatepass_core::flows::credential::{GatewayCredential, Origin};
 use gatepass_core::policy::revocation::RevocationCache;
+use gatepass_enforcement::clock::Clock;
+use gatepass_enforcement::kubernetes::clients::Clients;
+use gatepass_enforcement::kubernetes::failure::error_message;
+use gatepass_enforcement::kubernetes::lookup::get_if_exists;
+use gatepass_enforcement::kubernetes::resource::ResourceClient;
+use gatepass_enforcement::revocations::{RevocationObject, STATUS_QUEUE_SIZE};
 use gatepass_transport::api_server::Connections;
 use gatepass_transport::sync::lock;
 use kube::api::{Patch, PatchParams};
@@ -28,12 +34,6 @@ use super::lookalikes::Candidates;
 use super::seen::{Seen, Sighting};
 use super::status::{ReplicaView, StatusUpdate};
 use super::superseded::SupersededVersions;
-use crate::clock::Clock;
-use crate::kubernetes::clients::Clients;
-use crate::kubernetes::failure::error_message;
-use crate::kubernetes::lookup::get_if_exists;
-use crate::kubernetes::resource::ResourceClient;
-use crate::revocations::{RevocationObject, STATUS_QUEUE_SIZE};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 

@@ -15,12 +15,12 @@ use gatepass_api::revocation::status::{
 use gatepass_api::revocation::{CHECKED, NOT_ASKED, Target, UNKNOWN_NAME};
 use gatepass_core::policy::revocation::{RevocationCache, ValidRevocation};
 use gatepass_core::timestamp::Timestamp;
+use gatepass_enforcement::revocations::RevocationObject;
 use serde_json::{Value, json};
 
 use super::lookalikes::Lookalikes;
 use super::seen::{NamedAccount, Seen};
 use crate::kubernetes::webhook_probe::{ProbeResult, REMEDY};
-use crate::revocations::RevocationObject;
 
 /// How long a replica that knows nothing about the target waits before it writes the first status.
 /// One that does not enforce revocations waits twice as long. This keeps clients that read only the

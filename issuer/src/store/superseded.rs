@@ -4,10 +4,9 @@
 use std::collections::VecDeque;
 use std::sync::Mutex;
 
+use gatepass_enforcement::revocations::RevocationObject;
 use gatepass_transport::sync::lock;
 use tokio::time::Instant;
-
-use crate::revocations::RevocationObject;
 
 /// The number of versions to remember. Forgetting one costs only a conflict.
 const CAPACITY: usize = 1024;

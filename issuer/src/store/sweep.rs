@@ -5,6 +5,11 @@ use std::time::Duration;
 
 use gatepass_core::policy::revocation::RevocationCache;
 use gatepass_core::timestamp::Timestamp;
+use gatepass_enforcement::clock::Clock;
+use gatepass_enforcement::kubernetes::failure::error_message;
+use gatepass_enforcement::kubernetes::lookup::get_if_exists;
+use gatepass_enforcement::kubernetes::resource::ResourceClient;
+use gatepass_enforcement::revocations::RevocationObject;
 use hyper::{Request, header};
 use kube::api::DeleteParams;
 use kube::client::Body;
@@ -13,12 +18,7 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc2822;
 
 use super::report::StatusReporter;
-use crate::clock::Clock;
-use crate::kubernetes::failure::error_message;
-use crate::kubernetes::lookup::get_if_exists;
-use crate::kubernetes::resource::ResourceClient;
 use crate::kubernetes::sudo_requests::SudoRequests;
-use crate::revocations::RevocationObject;
 
 /// The interval between sweeps. It can be long, because an expired revocation has no effect.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use gatepass_core::policy::revocation::Mode;
 use gatepass_core::timestamp::Timestamp;
+use gatepass_enforcement::kubernetes::fake::{FakeApiServer, Incident};
 use serde_json::{Value, json};
 
 use super::sweep::SweepError;
 use super::*;
-use crate::kubernetes::fake::{FakeApiServer, Incident};
 
 const NOW: Timestamp = Timestamp::from_unix(1_790_000_000);
 const ID: &str = "aaaaaaaaaaaaaaaaaaaaaaaaaa";

@@ -9,9 +9,8 @@ use gatepass_api::Marker;
 use gatepass_core::encoding::escape::sanitize;
 use gatepass_core::policy::detection::{Analysis, Event, Finding};
 use gatepass_core::timestamp::Timestamp;
+use gatepass_enforcement::metrics::Metrics;
 use gatepass_transport::sync::lock;
-
-use crate::telemetry::metrics::Metrics;
 
 /// The maximum number of bytes logged of an untrusted string.
 const MAX_FIELD_LEN: usize = 256;

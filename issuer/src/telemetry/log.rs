@@ -3,8 +3,6 @@
 //! A write to standard error blocks while the container runtime or journald does not read it. Only
 //! one thread therefore writes to it, and all others add their lines to a queue.
 
-#[cfg(test)]
-pub(crate) mod capture;
 mod queue;
 
 use std::backtrace::{Backtrace, BacktraceStatus};
@@ -88,6 +86,7 @@ fn filter(level: tracing::Level) -> Targets {
     // `--log` applies only to Gatepass's crates, because other crates' trace output could contain tokens.
     Targets::new()
         .with_default(tracing::Level::WARN)
+        .with_target("gatepass_enforcement", level)
         .with_target("gatepass_issuer", level)
         .with_target("gatepass_recordings", level)
         .with_target("gatepass_transport", level)

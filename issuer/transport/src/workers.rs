@@ -107,11 +107,7 @@ impl Workers {
 
     /// Runs `task` on the worker that has the fewest tasks. A tie goes to the first, so a quiet
     /// replica keeps reusing that worker's connections to the API server.
-    pub fn spawn(
-        &self,
-        tasks: &mut JoinSet<()>,
-        task: impl Future<Output = ()> + Send + 'static,
-    ) {
+    pub fn spawn(&self, tasks: &mut JoinSet<()>, task: impl Future<Output = ()> + Send + 'static) {
         let worker = self
             .runtimes
             .iter()

@@ -13,7 +13,7 @@ use crate::page::{read, repo_path};
 const PAGE: &str = "docs/reference/audit-events.md";
 /// An example of each event that has none on the page.
 const EXAMPLES: &str = "tests/reference/audit-examples.jsonl";
-const AUDIT_SOURCE: &str = "issuer/src/telemetry/audit.rs";
+const AUDIT_SOURCE: &str = "issuer/enforcement/src/audit.rs";
 
 /// Returns the first capture group of each match of `pattern`.
 fn find_all(pattern: &str, text: &str) -> BTreeSet<String> {

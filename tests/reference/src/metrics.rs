@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use gatepass_core::policy::revocation::{Mode, RevocationCache};
 use gatepass_core::timestamp::Timestamp;
-use gatepass_issuer::telemetry::metrics::Metrics;
+use gatepass_enforcement::metrics::Metrics;
 use regex_lite::Regex;
 
 use crate::page::{assert_current, code_list, prose, table};
@@ -24,7 +24,7 @@ fn metrics_page_is_current() {
     let mut rows: Vec<_> = text.split("# HELP ").skip(1).map(row).collect();
     rows.sort();
     let page = INTRODUCTION.to_owned() + &table(["Metric", "Type", "Description"], rows);
-    assert_current("metrics", "issuer/src/telemetry/metrics.rs", &page);
+    assert_current("metrics", "issuer/enforcement/src/metrics.rs", &page);
 }
 
 /// Builds the table row of one metric. `family` is the metric's help line, followed by its type and

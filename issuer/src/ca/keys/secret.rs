@@ -19,6 +19,8 @@ use std::time::Duration;
 use dropped::{DroppedKeys, DroppedKeysRecord};
 use entries::{CA_CERTIFICATE, DIRECT_MODE_CA, Entries, SIGNING};
 use gatepass_core::timestamp::Timestamp;
+use gatepass_enforcement::clock::Clock;
+use gatepass_enforcement::kubernetes::failure::error_message;
 use gatepass_transport::sync::lock;
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::{Api, PostParams, ResourceExt as _};
@@ -31,8 +33,6 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
 use super::GenerateError;
-use crate::clock::Clock;
-use crate::kubernetes::failure::error_message;
 use crate::kubernetes::in_cluster;
 
 /// The directory in the pod that the Secret is copied to.

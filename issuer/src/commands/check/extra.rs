@@ -3,11 +3,11 @@
 
 use futures_util::future::join_all;
 use gatepass_core::cluster::Cluster;
+use gatepass_enforcement::impersonation_probe::{Probe, mapped_extra_keys};
+use gatepass_enforcement::kubernetes::failure::error_message;
 
 use super::{CheckResult, connect};
-use crate::commands::impersonation_probe::{Probe, mapped_extra_keys};
 use crate::config::Configuration;
-use crate::kubernetes::failure::error_message;
 
 /// Returns one result per key. Returns no results if impersonation fails even without these
 /// keys, because the gateway check reports that failure.

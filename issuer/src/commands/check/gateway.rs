@@ -1,13 +1,13 @@
 //! Checks that the gateway can impersonate users.
 
+use gatepass_enforcement::impersonation_probe::arrival::{self, Arrival, REMEDY};
+use gatepass_enforcement::impersonation_probe::{NAME, Probe, is_limited_to_other_names};
+use gatepass_enforcement::kubernetes::failure::error_message;
 use gatepass_transport::api_server::{self, ApiServer};
 
 use super::CheckResult::{self, Failed, Passed, Warning};
 use super::{connect, is_allowed};
-use crate::commands::impersonation_probe::arrival::{self, Arrival, REMEDY};
-use crate::commands::impersonation_probe::{NAME, Probe, is_limited_to_other_names};
 use crate::config::Configuration;
-use crate::kubernetes::failure::error_message;
 
 pub(super) async fn check(configuration: &Configuration) -> Vec<CheckResult> {
     match connect(configuration).await {

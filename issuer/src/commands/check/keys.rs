@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use gatepass_core::cluster::Cluster;
 use gatepass_core::timestamp::Timestamp;
+use gatepass_enforcement::kubernetes::failure::error_message;
 
 use super::CheckResult::{self, Failed, Warning};
 use crate::ca::keys::secret::dropped::DroppedKeys;
@@ -14,7 +15,6 @@ use crate::config::expiry::{self, Expiry};
 use crate::config::key_loader::ConfiguredLoader;
 use crate::config::{Configuration, RuntimeConfig};
 use crate::key_rotation::Installation;
-use crate::kubernetes::failure::error_message;
 
 /// A little under a year, so that a CA for one year passes.
 const MIN_PINNED_CA_DAYS: u64 = 360;

@@ -5,14 +5,14 @@ use std::error::Error;
 use gatepass_break_glass::kit::Kit;
 use gatepass_core::cluster::Cluster;
 use gatepass_core::policy::authorize::BREAK_GLASS_GROUP;
+use gatepass_enforcement::impersonation_probe;
+use gatepass_enforcement::kubernetes::failure::error_message;
 use k8s_openapi::api::authorization::v1::SubjectRulesReviewStatus;
 use url::Url;
 
 use super::{CheckResult, connect};
 use crate::ca::pki::public_keys;
-use crate::commands::impersonation_probe;
 use crate::config::Configuration;
-use crate::kubernetes::failure::error_message;
 
 /// One line for each kit.
 pub(super) fn check(cluster: &Cluster) -> Vec<CheckResult> {

@@ -1,14 +1,14 @@
 //! Checks that Secrets are not open to every user, as they are on a cluster without RBAC.
 
+use gatepass_enforcement::impersonation_probe::NAME;
+use gatepass_enforcement::kubernetes::failure::error_message;
 use k8s_openapi::api::authorization::v1::{ResourceAttributes, SubjectAccessReview};
 use kube::api::{Api, PostParams};
 
 use super::CheckResult::{self, Warning};
 use super::{connect, kubeconfig_path};
-use crate::commands::impersonation_probe::NAME;
 use crate::commands::init;
 use crate::config::Configuration;
-use crate::kubernetes::failure::error_message;
 
 /// Each of these verbs returns a Secret's data.
 const READ_VERBS: [&str; 3] = ["get", "list", "watch"];
@@ -75,10 +75,10 @@ async fn is_allowed_for_all(
 
 #[cfg(test)]
 mod tests {
+    use gatepass_enforcement::kubernetes::fake::FakeApiServer;
     use serde_json::json;
 
     use super::*;
-    use crate::kubernetes::fake::FakeApiServer;
 
     #[tokio::test]
     async fn warns_unless_the_api_server_denies_the_reads() {

@@ -2,6 +2,7 @@
 //! from an earlier release can lack some, and then only those requests fail.
 
 use futures_util::future::join_all;
+use gatepass_enforcement::impersonation_probe::NAME;
 use k8s_openapi::api::authorization::v1::{
     NonResourceAttributes, ResourceAttributes, SelfSubjectAccessReview,
 };
@@ -10,7 +11,6 @@ use kube::api::{Api, PostParams};
 use serde::Deserialize;
 
 use super::{CheckResult, connect, is_allowed};
-use crate::commands::impersonation_probe::NAME;
 use crate::config::Configuration;
 
 const RULES: &str = include_str!("../../../../deploy/chart/rules.yaml");

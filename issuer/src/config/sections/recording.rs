@@ -3,12 +3,12 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use gatepass_enforcement::gateway::{Only, Recording, RecordingMode};
 use gatepass_recordings::keys::Recipient;
 use gatepass_recordings::storage::Storage;
 use serde::Deserialize;
 
 use crate::config::{InvalidSetting, at_key};
-use crate::gateway::{Only, Recording, RecordingMode};
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]

@@ -91,7 +91,7 @@ impl FakeProvider {
             shutdown_timeout: long_timeout,
             memory_use: || None,
             socket_memory: || None,
-            clock: crate::clock::system_time,
+            clock: gatepass_enforcement::clock::system_time,
         };
         tokio::spawn(server::serve(
             listener,

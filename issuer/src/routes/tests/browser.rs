@@ -8,9 +8,9 @@ use gatepass_core::flows::credential::{GatewayCredential, ProofKind};
 use gatepass_core::refusal::Refusal;
 use gatepass_core::token::csr::VerifiedCsr;
 use gatepass_core::token::id_token;
+use gatepass_enforcement::audit::{Audited, Event, Record};
 
 use super::*;
-use crate::telemetry::audit::{Audited, Event, Record};
 
 pub(super) fn issuer() -> TestIssuer {
     issuer_with(|yaml| yaml)

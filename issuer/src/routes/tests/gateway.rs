@@ -33,6 +33,7 @@ use axum::http::request::Builder;
 use axum::routing::{get, post};
 use gatepass_algorithm::key_id;
 use gatepass_api::revocation::Target;
+use gatepass_enforcement::gateway::{CredentialSource, cookie};
 use gatepass_transport::server::{ClientCertificate, Connection, ConnectionHandle, RemoteAddr};
 use tokio::net::TcpListener;
 use x509_parser::certification_request::X509CertificationRequest;
@@ -40,7 +41,6 @@ use x509_parser::pem::parse_x509_pem;
 use x509_parser::prelude::FromDer as _;
 
 use super::*;
-use crate::gateway::{CredentialSource, cookie};
 
 /// The gateway's connection limit.
 const MAX_CONNECTIONS: usize = 8;

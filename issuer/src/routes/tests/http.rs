@@ -167,7 +167,7 @@ async fn oversized_request_receives_413() {
         shutdown_timeout: timeout,
         memory_use: || None,
         socket_memory: || None,
-        clock: crate::clock::system_time,
+        clock: gatepass_enforcement::clock::system_time,
     };
 
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -2,6 +2,8 @@
 
 use futures_util::future::join_all;
 use gatepass_core::flows::logout::MAX_REVOKED_SESSIONS;
+use gatepass_enforcement::kubernetes::fake::{Incident, NewConnections};
+use gatepass_enforcement::testing::CapturedLog;
 use gatepass_transport::server::{Connection, ConnectionHandle};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
@@ -9,8 +11,6 @@ use tokio::time::{Instant, sleep, timeout};
 use super::logout::{log_out, logout_request, session_id};
 use super::*;
 use crate::detached::MAX_DETACHED_TASKS;
-use crate::kubernetes::fake::{Incident, NewConnections};
-use crate::telemetry::log::capture::CapturedLog;
 
 /// An etcd with this delay, in seconds, outlasts every timeout.
 pub(super) const HANGS: u64 = 3600;

@@ -7,11 +7,11 @@ use axum::http::request::Builder;
 use axum::http::{HeaderMap, Method};
 use gatepass_api::revocation::Target;
 use gatepass_core::cluster::Cluster;
+use gatepass_enforcement::gateway::cookie;
 use gatepass_transport::server::{Connection, ConnectionHandle, RemoteAddr};
 
 use super::sudo::{ROLES, test_user};
 use super::*;
-use crate::gateway::cookie;
 
 const SESSION_MAX_AGE: i64 = 12 * 3600;
 

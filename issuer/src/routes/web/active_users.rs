@@ -17,12 +17,12 @@ use axum::response::{IntoResponse as _, Response};
 use gatepass_api::path;
 use gatepass_api::revocation::verdict::{AccountReport, Verdict};
 use gatepass_api::revocation::{API_VERSION, KIND, RevocationSpec, Target};
+use gatepass_enforcement::gateway::{CredentialSource, Rejection};
 use gatepass_escape::{argument, check_typed_name};
 use page::{ActiveUsersPage, Banner};
 use serde_json::{Value, json};
 
 use super::browser_request::{BrowserRequest, EarlyResponse};
-use crate::gateway::{CredentialSource, Rejection};
 use crate::routes::page::{Link, html_page};
 use crate::routes::replicas;
 

@@ -14,14 +14,14 @@ use gatepass_core::policy::sudo::Error;
 use gatepass_core::refusal::Refusal;
 use gatepass_core::token::id_token::Claims;
 use gatepass_core::token::marker::MacDomain;
+use gatepass_enforcement::audit::Event;
+use gatepass_enforcement::gateway::CredentialSource;
 use serde::{Deserialize, Serialize};
 
 use super::browser_request::{BrowserRequest, EarlyResponse};
 use super::login::LoginGoal;
-use crate::gateway::CredentialSource;
 use crate::routes::page::html_page;
 use crate::routes::sudo::SudoHandler;
-use crate::telemetry::audit::Event;
 
 /// A hidden form field, protected by a MAC, which proves that the sudo request was displayed to
 /// this browser session. The value appears only in the approval page. The dashboard's scripts share

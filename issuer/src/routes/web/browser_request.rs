@@ -12,10 +12,10 @@ use axum::response::{IntoResponse, Response};
 use gatepass_core::cluster::{BrowserAuth, Cluster};
 use gatepass_core::flows::credential::{CredentialError, GatewayCredential};
 use gatepass_core::timestamp::Timestamp;
+use gatepass_enforcement::gateway::{CredentialSource, Gateway, Rejection};
 use url::form_urlencoded;
 
 use crate::app::App;
-use crate::gateway::{CredentialSource, Gateway, Rejection};
 use crate::routes::page::{Link, Notice};
 use crate::routes::problem::Problem;
 use crate::routes::request_context::RequestContext;

@@ -13,6 +13,8 @@ use gatepass_core::timestamp::Timestamp;
 use gatepass_core::token::csr::VerifiedCsr;
 use gatepass_core::token::id_token::Claims;
 use gatepass_core::token::marker::MacDomain;
+use gatepass_enforcement::audit::Event;
+use gatepass_enforcement::gateway::{CredentialSource, cookie};
 use gatepass_http::oauth::single_line;
 use rcgen::{CertificateParams, KeyPair};
 
@@ -21,10 +23,8 @@ use super::browser_request::{BrowserRequest, EarlyResponse};
 use super::login::{
     LoginGoal, PendingLogin, access_revoked, login_failed, safe_redirect_path, with_next,
 };
-use crate::gateway::{CredentialSource, cookie};
 use crate::routes::certificates;
 use crate::routes::problem::Problem;
-use crate::telemetry::audit::Event;
 
 /// `GET /v1/callback`.
 pub(super) async fn complete_login(browser: BrowserRequest) -> Result<Response, EarlyResponse> {

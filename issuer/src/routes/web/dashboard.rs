@@ -13,11 +13,11 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{Html, IntoResponse as _, Redirect, Response};
 use gatepass_core::audit_context::AuditContext;
 use gatepass_core::flows::credential::GatewayCredential;
+use gatepass_enforcement::gateway::{CredentialSource, Rejection, cookie};
 use serde_json::{Value, json};
 
 use super::browser_request::{BrowserRequest, EarlyResponse};
 use crate::config::headlamp::{Headlamp, media_type};
-use crate::gateway::{CredentialSource, Rejection, cookie};
 use crate::routes::logout::{self, VerifiedLogout};
 use crate::routes::problem::Problem;
 use crate::routes::replicas;

@@ -13,12 +13,12 @@ use gatepass_api::gateway::{MESSAGE_PREFIX, REVOKED_MESSAGE};
 use gatepass_api::{Token, path};
 use gatepass_core::flows::credential::GatewayCredential;
 use gatepass_core::token::marker::MacDomain;
+use gatepass_enforcement::gateway::{CredentialSource, Rejection, cookie};
 use serde::{Deserialize, Serialize};
 use url::Url;
 use url::form_urlencoded::byte_serialize;
 
 use super::browser_request::{BrowserRequest, EarlyResponse};
-use crate::gateway::{CredentialSource, Rejection, cookie};
 use crate::oidc::code_flow::{CodeFlow, FlowState};
 use crate::oidc::jwks::supported_scopes;
 use crate::routes::page::Link;

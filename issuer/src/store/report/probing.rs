@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
+use gatepass_enforcement::revocations::RevocationObject;
 use gatepass_transport::sync::lock;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 
 use super::{Queue, STATUS_QUEUE_SIZE, StatusReporter};
 use crate::kubernetes::webhook_probe::{self, ProbeResult, REMEDY};
-use crate::revocations::RevocationObject;
 
 /// Also the delay of the first probe, because API servers cannot reach a pod that is not ready yet.
 const PROBE_INTERVAL: Duration = Duration::from_secs(30);
@@ -119,11 +119,11 @@ mod tests {
     use gatepass_api::revocation::status::{PROBE_FAILED, STREAMS_CLOSED, Status};
     use gatepass_core::policy::revocation::{Mode, RevocationCache};
     use gatepass_core::timestamp::Timestamp;
+    use gatepass_enforcement::kubernetes::fake::FakeApiServer;
     use serde_json::json;
     use tokio::time::sleep;
 
     use super::*;
-    use crate::kubernetes::fake::FakeApiServer;
     use crate::store::Store;
 
     struct Fixture {
@@ -135,7 +135,8 @@ mod tests {
         fn start() -> Self {
             let api_server = FakeApiServer::default();
             let revocations = Arc::new(RevocationCache::new(Mode::BestEffort));
-            let clock: crate::clock::Clock = Arc::new(|| Timestamp::from_unix(1_790_000_000));
+            let clock: gatepass_enforcement::clock::Clock =
+                Arc::new(|| Timestamp::from_unix(1_790_000_000));
             let store = Arc::new(Store::new(&api_server.clients(&clock), &revocations, clock));
 
             store.statuses.enable_probes(|_| {});

@@ -2,9 +2,9 @@ use gatepass_api::revocation::spread::ANNOTATION;
 use gatepass_api::revocation::verdict::Verdict;
 use gatepass_core::policy::revocation::Mode;
 use gatepass_core::token::ids::subject_id;
+use gatepass_enforcement::kubernetes::fake::merge_status;
 
 use super::*;
-use crate::kubernetes::fake::merge_status;
 use crate::kubernetes::webhook_probe::ProbeFailure;
 use crate::store::seen::Sighting;
 

@@ -6,15 +6,16 @@ use std::time::Duration;
 
 use gatepass_api::revocation::Target;
 use gatepass_core::policy::revocation::{Mode, RevocationCache};
+use gatepass_enforcement::audit::AuditLog;
+use gatepass_enforcement::kubernetes::fake::FakeApiServer;
+use gatepass_enforcement::revocations::RevocationRecorder;
+use gatepass_enforcement::testing::MemorySink;
 use serde_json::{Value, json};
 use tokio::task::AbortHandle;
 
 use super::*;
-use crate::kubernetes::fake::FakeApiServer;
-use crate::revocations::RevocationRecorder;
-use crate::routes::tests::{MemorySink, NOW};
+use crate::routes::tests::NOW;
 use crate::store::Store;
-use crate::telemetry::audit::AuditLog;
 
 const SESSION: &str = "aaaaaaaaaaaaaaaaaaaaaaaaaa-bbbbbbbbbbbbbbbbbbbbbbbbbb";
 /// Long enough for the store to reconnect, list and write statuses.

@@ -8,6 +8,7 @@ use std::sync::Once;
 use std::{fs, io};
 
 use gatepass_core::timestamp::Timestamp;
+use gatepass_enforcement::kubernetes::lookup::get_if_exists;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::Client;
 use kube::api::{Api, Patch, PatchParams};
@@ -15,7 +16,6 @@ use serde_json::json;
 
 use super::entries::{Entries, replace_file};
 use super::{FIELD_MANAGER, SecretError};
-use crate::kubernetes::lookup::get_if_exists;
 
 const LOCAL_COPY: &str = "..dropped-keys";
 const WRITE_BACK: &str = "written-back";

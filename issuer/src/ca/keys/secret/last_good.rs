@@ -6,13 +6,13 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use gatepass_enforcement::kubernetes::failure::error_message;
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::{Api, ResourceExt as _};
 use tokio::time::timeout;
 
 use super::entries::Entries;
 use super::replace;
-use crate::kubernetes::failure::error_message;
 
 /// Holds the UID of the keys' Secret that the set was saved for.
 const SOURCE_ANNOTATION: &str = "gatepass.dev/source-uid";

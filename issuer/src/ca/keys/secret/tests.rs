@@ -9,6 +9,7 @@ use futures_util::FutureExt as _;
 use gatepass_algorithm::KeyAlgorithm;
 use gatepass_core::policy::key_rotation::{IssuerKeySet, Keys, Rotation, VerifyingKeys};
 use gatepass_core::timestamp::Timestamp;
+use gatepass_enforcement::kubernetes::fake::{FakeApiServer, FakeState};
 use rcgen::KeyPair;
 use serde_json::json;
 
@@ -19,7 +20,6 @@ use crate::ca::keys::generate_key_set;
 use crate::ca::pki;
 use crate::ca::signer::Signer;
 use crate::config::key_loader::ConfiguredLoader;
-use crate::kubernetes::fake::{FakeApiServer, FakeState};
 
 const NOW: Timestamp = Timestamp::from_unix(1_790_000_040);
 const RECORD: &str = "keys-dropped";

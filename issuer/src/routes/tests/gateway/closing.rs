@@ -80,7 +80,7 @@ impl Listener {
             shutdown_timeout: TIMEOUT,
             memory_use: || None,
             socket_memory: || None,
-            clock: crate::clock::system_time,
+            clock: gatepass_enforcement::clock::system_time,
         };
         let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = socket.local_addr().unwrap();

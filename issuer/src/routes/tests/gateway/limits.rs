@@ -1,7 +1,8 @@
 //! The limits on connections from clients and to the API server.
 
+use gatepass_enforcement::testing::CapturedLog;
+
 use super::*;
-use crate::telemetry::log::capture::CapturedLog;
 
 #[tokio::test]
 async fn only_short_requests_hold_dedicated_slots() {

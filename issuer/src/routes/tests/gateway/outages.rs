@@ -1,9 +1,9 @@
 //! What clients receive while the API server fails.
 
+use gatepass_enforcement::testing::CapturedLog;
 use gatepass_transport::api_server::{ApiServer, Repeated};
 
 use super::*;
-use crate::telemetry::log::capture::CapturedLog;
 
 #[tokio::test]
 async fn returns_503_if_api_server_rejects_issuer_credentials() {

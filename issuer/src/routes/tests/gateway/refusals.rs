@@ -1,11 +1,11 @@
 //! The `gateway.refused` audit event.
 
 use gatepass_core::audit_context::AuditContext;
+use gatepass_enforcement::audit::{Event, Record};
 use tokio::sync::Notify;
 
 use super::delegation::with_delegation;
 use super::*;
-use crate::telemetry::audit::{Event, Record};
 
 impl GatewayFixture {
     async fn refusals(&self) -> Vec<Value> {

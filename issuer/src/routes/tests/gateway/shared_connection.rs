@@ -65,7 +65,7 @@ impl Proxy {
             shutdown_timeout: TIMEOUT,
             memory_use: || None,
             socket_memory: || None,
-            clock: crate::clock::system_time,
+            clock: gatepass_enforcement::clock::system_time,
         };
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let stream = TcpStream::connect(listener.local_addr().unwrap())

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-pub(super) use crate::kubernetes::fake::Incident;
+pub(super) use gatepass_enforcement::kubernetes::fake::Incident;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum User {

@@ -23,6 +23,10 @@ use gatepass_api::revocation::{Revocation, RevocationSpec, Target};
 use gatepass_core::flows::credential::GatewayCredential;
 use gatepass_core::policy::revocation::{Mode, RevocationCache};
 use gatepass_core::timestamp::Timestamp;
+use gatepass_enforcement::audit::{AuditLog, Sink};
+use gatepass_enforcement::clock::Clock;
+use gatepass_enforcement::gateway::Gateway;
+use gatepass_enforcement::kubernetes::fake::FakeApiServer;
 use gatepass_transport::api_server::ApiServer;
 use gatepass_transport::server::{ClientCertificate, Connection, ConnectionHandle, RemoteAddr};
 use http_body_util::BodyExt as _;
@@ -34,17 +38,13 @@ use tower::ServiceExt as _;
 use super::event::{ClusterName, Incident, Replica, User};
 use super::model::{Claims, Command};
 use crate::app::App;
-use crate::clock::Clock;
 use crate::config::active::ActiveConfig;
-use crate::gateway::Gateway;
-use crate::kubernetes::fake::FakeApiServer;
 use crate::routes::router;
 use crate::routes::tests::gateway::csr_key_id;
 use crate::routes::tests::{
     CLIENT, CSR, IDP, NOW, OTHER_IDP, TestIssuer, URL, with_second_provider,
 };
 use crate::store::Store;
-use crate::telemetry::audit::{AuditLog, Sink};
 
 /// How long replicas need to confirm their revocations after the clock has jumped, in seconds.
 const RESYNC_TIME: i64 = 5;

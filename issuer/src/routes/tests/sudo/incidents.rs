@@ -1,9 +1,9 @@
 //! `sudo` works beside a failed API server, and explains and audits its failure while etcd hangs.
 
+use gatepass_enforcement::kubernetes::fake::NewConnections;
 use tokio::time::timeout;
 
 use super::*;
-use crate::kubernetes::fake::NewConnections;
 use crate::routes::tests::incidents::HANGS;
 
 /// Makes a call with the plugin's timeout, and returns the reason for its failure.

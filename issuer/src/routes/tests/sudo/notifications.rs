@@ -1,7 +1,8 @@
 //! The notifications that are queued when a sudo request changes.
 
+use gatepass_enforcement::kubernetes::fake::NewConnections;
+
 use super::*;
-use crate::kubernetes::fake::NewConnections;
 use crate::kubernetes::sudo_requests::WriteOutcome;
 
 fn notifying_issuer() -> TestIssuer {

@@ -1,0 +1,361 @@
+use std::sync::Mutex;
+
+use futures_util::FutureExt as _;
+use gatepass_core::audit_context::AuditContext;
+
+use super::*;
+use crate::testing::{CapturedLog, MemorySink};
+
+/// A sink that writes half of its input and then fails, while `broken` is set.
+#[derive(Clone, Default)]
+struct FlakySink {
+    written: Arc<Mutex<Vec<u8>>>,
+    broken: Arc<Mutex<bool>>,
+}
+
+impl Sink for FlakySink {
+    fn write_lines(&mut self, lines: &[u8]) -> io::Result<()> {
+        if *self.broken.lock().unwrap() {
+            self.written
+                .lock()
+                .unwrap()
+                .extend_from_slice(&lines[..lines.len() / 2]);
+            return Err(io::Error::other("disk full"));
+        }
+        self.written.lock().unwrap().extend_from_slice(lines);
+        Ok(())
+    }
+}
+
+fn record_with_id<'a>(id: &'a str, audit_context: &'a AuditContext) -> Record<'a> {
+    Record {
+        time: String::new(),
+        event: Event::CertificateIssued,
+        request_id: id,
+        remote: "",
+        cluster: "c",
+        refusal: None,
+        context: audit_context,
+        certificate: None,
+        gateway_request: None,
+    }
+}
+
+async fn write_record(log: &AuditLog, id: &str) -> Result<Audited, Unavailable> {
+    log.record(&record_with_id(id, &AuditContext::default()))
+        .await
+}
+
+#[tokio::test]
+async fn receipt_implies_stored_record() {
+    let sink = FlakySink::default();
+    let (log, _writer) = AuditLog::start(sink.clone()).unwrap();
+    write_record(&log, "one").await.unwrap();
+    let written = sink.written.lock().unwrap();
+    assert!(
+        written.ends_with(b"\n")
+            && String::from_utf8_lossy(&written).contains(r#""requestId":"one""#)
+    );
+}
+
+#[tokio::test]
+async fn recovers_from_partial_write() {
+    let sink = FlakySink::default();
+    let (log, _writer) = AuditLog::start(sink.clone()).unwrap();
+    *sink.broken.lock().unwrap() = true;
+    assert_eq!(write_record(&log, "torn").await.unwrap_err(), Unavailable);
+    *sink.broken.lock().unwrap() = false;
+    write_record(&log, "whole").await.unwrap();
+    let written = sink.written.lock().unwrap();
+    let last_line = written
+        .split(|byte| *byte == b'\n')
+        .rfind(|line| !line.is_empty())
+        .unwrap();
+    assert_eq!(
+        serde_json::from_slice::<serde_json::Value>(last_line).unwrap()["requestId"],
+        "whole"
+    );
+}
+
+struct StuckSink;
+
+impl Sink for StuckSink {
+    fn write_lines(&mut self, _: &[u8]) -> io::Result<()> {
+        loop {
+            std::thread::park();
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn times_out_on_stuck_sink() {
+    let (log, _writer) = AuditLog::start(StuckSink).unwrap();
+    assert_eq!(write_record(&log, "one").await.unwrap_err(), Unavailable);
+}
+
+#[tokio::test(start_paused = true)]
+async fn rejects_immediately_when_queue_is_full() {
+    let (log, _writer) = AuditLog::start(StuckSink).unwrap();
+    // The sink may already hold one batch.
+    for _ in 0..QUEUE_CAPACITY + MAX_BATCH_SIZE {
+        assert!(!matches!(
+            write_record(&log, "").now_or_never(),
+            Some(Ok(_))
+        ));
+    }
+    let result = write_record(&log, "one more").now_or_never();
+    assert_eq!(result.unwrap().unwrap_err(), Unavailable);
+}
+
+/// A sink that blocks until it is released.
+struct BlockingSink(Receiver<()>);
+
+impl Sink for BlockingSink {
+    fn write_lines(&mut self, _: &[u8]) -> io::Result<()> {
+        let _released = self.0.recv();
+        Ok(())
+    }
+}
+
+#[tokio::test]
+async fn reserves_queue_space_for_certificates() {
+    let (release, release_receiver) = std::sync::mpsc::channel();
+    let (log, _writer) = AuditLog::start(BlockingSink(release_receiver)).unwrap();
+    let audit_context = AuditContext::default();
+    for _ in 0..2 * QUEUE_CAPACITY {
+        log.record_best_effort(&record_with_id("", &audit_context));
+    }
+    let mut login = std::pin::pin!(write_record(&log, "login"));
+    assert!(
+        login.as_mut().now_or_never().is_none(),
+        "the record should be queued, not rejected"
+    );
+    drop(release);
+    login.await.unwrap();
+}
+
+#[tokio::test]
+async fn warns_once_for_each_episode_of_dropped_records() {
+    let warnings = CapturedLog::start();
+    let (log, _writer) = AuditLog::start(FlakySink::default()).unwrap();
+    let audit_context = AuditContext::default();
+
+    for episode in 1..=2 {
+        let all_slots = log.best_effort.slots.acquire_many(MAX_BEST_EFFORT as u32);
+        let full_queue = all_slots.await.unwrap();
+        for _ in 0..3 {
+            log.record_best_effort(&record_with_id("dropped", &audit_context));
+        }
+        drop(full_queue);
+        log.record_best_effort(&record_with_id("queued", &audit_context));
+
+        let text = warnings.text();
+        assert_eq!(text.matches("an audit record was dropped").count(), episode);
+        assert_eq!(log.lost.get(), 3 * episode as u64);
+    }
+}
+
+#[tokio::test]
+async fn appends_to_file_until_log_is_dropped() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("audit.log");
+    std::fs::write(&path, "before\n").unwrap();
+    let file = std::fs::OpenOptions::new()
+        .append(true)
+        .open(&path)
+        .unwrap();
+    let (log, writer) = AuditLog::start(file).unwrap();
+    write_record(&log, "one").await.unwrap();
+    drop(log);
+    writer.join().unwrap();
+    let text = std::fs::read_to_string(&path).unwrap();
+    assert!(
+        text.starts_with("before\n{") && text.ends_with("}\n"),
+        "{text}"
+    );
+}
+
+#[tokio::test]
+async fn fails_on_full_device() {
+    let Ok(dev_full) = std::fs::OpenOptions::new().write(true).open("/dev/full") else {
+        return;
+    };
+    let (log, _writer) = AuditLog::start(dev_full).unwrap();
+    assert_eq!(write_record(&log, "one").await.unwrap_err(), Unavailable);
+}
+
+#[tokio::test]
+async fn gateway_refusals_displace_no_other_record() {
+    let (log, _writer) = AuditLog::start(StuckSink).unwrap();
+    let audit_context = AuditContext::default();
+    let record = record_with_id("", &audit_context);
+
+    let queued = (0..2 * QUEUE_CAPACITY).filter(|_| log.record_gateway_refusal(&record).is_ok());
+    assert_eq!(queued.count(), MAX_GATEWAY_REFUSALS);
+
+    for _ in 0..MAX_BEST_EFFORT {
+        log.record_best_effort(&record);
+        assert!(
+            log.record(&record).now_or_never().is_none(),
+            "the record should be queued"
+        );
+    }
+    assert_eq!(log.lost.get(), 0);
+}
+
+/// Writes one more record, and returns the sequence numbers of all that were written.
+async fn written_sequence(log: &AuditLog, sink: &MemorySink) -> Vec<u64> {
+    write_record(log, "last").await.unwrap();
+    let records = sink.records().into_iter();
+    records
+        .map(|record| record["sequence"].as_u64().unwrap())
+        .collect()
+}
+
+fn occupy(slots: &Arc<Semaphore>) -> OwnedSemaphorePermit {
+    let count = slots.available_permits().try_into().unwrap();
+    Arc::clone(slots).try_acquire_many_owned(count).unwrap()
+}
+
+#[tokio::test]
+async fn dropped_records_leave_a_gap_in_the_sequence() {
+    let sink = MemorySink::default();
+    let (log, _writer) = AuditLog::start(sink.clone()).unwrap();
+    let audit_context = AuditContext::default();
+    let record = || record_with_id("", &audit_context);
+    write_record(&log, "first").await.unwrap();
+
+    let _full = [
+        &log.revocation_changes.slots,
+        &log.secret_read_slots,
+        &log.gateway_refusal_slots,
+    ]
+    .map(occupy);
+    log.record_revocation_changes(&[record(), record()]);
+    log.record_secret_read(|_| record());
+    // The caller repeats this one, so it is not lost.
+    log.record_gateway_refusal(&record()).unwrap_err();
+
+    assert_eq!(written_sequence(&log, &sink).await, [1, 5]);
+    assert_eq!((log.lost.get(), log.dropped_reads.get()), (2, 1));
+}
+
+#[tokio::test]
+async fn each_process_has_its_own_id() {
+    let sink = MemorySink::default();
+    for _ in 0..2 {
+        let (log, _writer) = AuditLog::start(sink.clone()).unwrap();
+        written_sequence(&log, &sink).await;
+    }
+
+    let records = sink.records();
+    assert_eq!(records[0]["sequence"], records[1]["sequence"]);
+    assert_ne!(records[0]["process"], records[1]["process"]);
+}
+
+#[tokio::test]
+async fn writes_a_batch_that_is_larger_than_the_queue() {
+    let sink = MemorySink::default();
+    let (log, _writer) = AuditLog::start(sink.clone()).unwrap();
+    let audit_context = AuditContext::default();
+    let batch = (0..2 * QUEUE_CAPACITY).map(|_| record_with_id("", &audit_context));
+
+    log.record_revocation_changes(&batch.collect::<Vec<_>>());
+
+    let expected: Vec<u64> = (1..).take(2 * QUEUE_CAPACITY + 1).collect();
+    assert_eq!(written_sequence(&log, &sink).await, expected);
+}
+
+#[tokio::test]
+async fn next_read_reports_the_dropped_ones_once() {
+    let (log, _writer) = AuditLog::start(MemorySink::default()).unwrap();
+    let audit_context = AuditContext::default();
+    let read = || {
+        let mut reported = None;
+        log.record_secret_read(|left_out| {
+            reported = left_out.map(NonZeroU64::get);
+            record_with_id("", &audit_context)
+        });
+        reported
+    };
+
+    let full = occupy(&log.secret_read_slots);
+    for _ in 0..3 {
+        read();
+    }
+    drop(full);
+
+    assert_eq!([read(), read()], [Some(3), None]);
+}
+
+#[tokio::test]
+async fn secret_reads_displace_no_other_record() {
+    let (log, _writer) = AuditLog::start(StuckSink).unwrap();
+    let audit_context = AuditContext::default();
+    let record = || record_with_id("", &audit_context);
+
+    for _ in 0..MAX_SECRET_READS + QUEUE_CAPACITY {
+        log.record_secret_read(|_| record());
+    }
+    assert_eq!(log.dropped_reads.get(), QUEUE_CAPACITY as u64);
+
+    for _ in 0..MAX_GATEWAY_REFUSALS {
+        log.record_gateway_refusal(&record()).unwrap();
+    }
+    for _ in 0..MAX_BEST_EFFORT {
+        log.record_best_effort(&record());
+        assert!(
+            log.record(&record()).now_or_never().is_none(),
+            "the record should be queued"
+        );
+    }
+    assert_eq!(log.lost.get(), 0);
+}
+
+#[tokio::test]
+async fn bulk_block_displaces_no_other_record_and_warns_once() {
+    let warnings = CapturedLog::start();
+    let (log, _writer) = AuditLog::start(StuckSink).unwrap();
+    let audit_context = AuditContext::default();
+    let record = || record_with_id("", &audit_context);
+
+    for _ in 0..MAX_REVOCATION_CHANGES + 500 {
+        log.record_revocation_changes(&[record()]);
+    }
+    assert_eq!(log.lost.get(), 500);
+
+    for _ in 0..MAX_BEST_EFFORT {
+        log.record_best_effort(&record());
+        assert!(
+            log.record(&record()).now_or_never().is_none(),
+            "the record should be queued"
+        );
+    }
+    assert_eq!(log.lost.get(), 500);
+
+    log.record_revocation_changes(&[record()]);
+    assert_eq!(warnings.text().matches("record was dropped").count(), 1);
+}
+
+#[test]
+fn login_does_not_wait_for_a_backlog_of_secret_reads() {
+    let sink = MemorySink::default();
+    let (log, writer) = AuditLog::start(sink.clone()).unwrap();
+    let audit_context = AuditContext::default();
+
+    let blocked_sink = sink.lines.lock().unwrap();
+    for _ in 0..MAX_SECRET_READS {
+        log.record_secret_read(|_| Record {
+            event: Event::SecretRead,
+            ..record_with_id("read", &audit_context)
+        });
+    }
+    log.record_best_effort(&record_with_id("login", &audit_context));
+    drop((blocked_sink, log));
+    writer.join().unwrap();
+
+    let records = sink.records();
+    let position = records.iter().position(|it| it["requestId"] == "login");
+    assert!(position.unwrap() <= 2 * MAX_READS_PER_BATCH, "{position:?}");
+    assert_eq!(records.len(), MAX_SECRET_READS + 1);
+}
