@@ -99,6 +99,9 @@ fn filter(level: tracing::Level) -> Targets {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+    use std::path::Path;
+
     use tracing::Level;
 
     use super::*;
@@ -109,5 +112,23 @@ mod tests {
 
         assert!(!filter.would_enable("h2::proto::ping_pong", &Level::WARN));
         assert!(filter.would_enable("kube_runtime::watcher", &Level::WARN));
+    }
+
+    #[test]
+    fn level_applies_to_each_crate_that_logs() {
+        let filter = filter(Level::INFO);
+        let issuer = Path::new(env!("CARGO_MANIFEST_DIR"));
+        let nested = [issuer.to_owned(), issuer.join("shared")]
+            .into_iter()
+            .flat_map(|parent| fs::read_dir(parent).unwrap())
+            .map(|entry| entry.unwrap().path());
+
+        for directory in nested.chain([issuer.to_owned()]) {
+            let manifest = fs::read_to_string(directory.join("Cargo.toml")).unwrap_or_default();
+            if manifest.contains("\ntracing.workspace") {
+                let name = manifest.split('"').nth(1).unwrap().replace('-', "_");
+                assert!(filter.would_enable(&name, &Level::INFO), "{name}");
+            }
+        }
     }
 }

@@ -1,7 +1,8 @@
 //! Keeps the pages in `docs/reference/` in sync with the code. A test fails if its page is stale, and
 //! `make generate` rewrites the page.
 //!
-//! `layers`, `links` and `security` check the repository's imports, links and table of attacks.
+//! `layers`, `links`, `release_profile` and `security` check the repository's imports, links, build
+//! settings and table of attacks.
 
 #![cfg(test)]
 
@@ -14,5 +15,6 @@ mod layers;
 mod links;
 mod metrics;
 mod page;
+mod release_profile;
 mod schema;
 mod security;
