@@ -103,19 +103,11 @@ impl App {
 
     fn observe(&self, observation: Observation<'_>) {
         match observation {
-            Observation::NewCredential {
-                credential,
-                cluster,
-            } => {
+            Observation::NewCredential(credential, cluster) => {
                 self.store.statuses.record_credential(credential, cluster);
             }
-            Observation::BreakGlassUse {
-                credential,
-                headers,
-                remote,
-                now,
-            } => {
-                break_glass::report_use(self, credential, headers, remote, now);
+            Observation::BreakGlassUse(credential, headers, remote) => {
+                break_glass::report_use(self, credential, headers, remote);
             }
         }
     }

@@ -3,8 +3,8 @@
 //!
 //! `gatepass-core` makes the access decisions, `gatepass-enforcement` applies them at the gateway,
 //! and `gatepass-transport` moves the bytes. This crate has the rest, and assembles a replica in
-//! `commands/serve.rs`. Start at `routes/certificates.rs`, which verifies, decides, signs and audits
-//! one exchange.
+//! `commands/serve.rs`. Start at `routes/certificates.rs`, which verifies, decides, signs and
+//! audits one exchange.
 //!
 //! Each module depends only on those below it:
 //!
@@ -18,7 +18,7 @@
 //! | [`config`] | `issuer.yaml`, the objects built from it, and reloading |
 //! | [`ca`] | signers, key generation and pod certificates |
 //! | [`store`] | runs the view of revocations, writes their status and deletes expired objects |
-//! | [`kubernetes`], [`oidc`] | sudo requests and other calls to the API server; identity providers |
+//! | [`kubernetes`], [`oidc`] | calls to the API server and to identity providers |
 //! | `detached` | runs work that outlives its request |
 //! | [`telemetry`] | the log, and findings |
 //!

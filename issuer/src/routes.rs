@@ -45,7 +45,8 @@ use crate::app::App;
 
 /// Builds the router for clients and identity providers. If there is a gateway, it forwards
 /// Kubernetes API requests to the API server. The other routes then run on the current runtime,
-/// because they verify signatures and evaluate CEL, which would stall a [worker](gatepass_transport::workers).
+/// because they verify signatures and evaluate CEL, which would stall a
+/// [worker](gatepass_transport::workers).
 pub fn router(app: App, gateway: Option<Arc<Gateway>>) -> Router {
     let routes = Router::new()
         .route("/", get(page::landing_page))

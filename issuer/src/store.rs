@@ -1,6 +1,5 @@
-//! Runs the [view and the writer](gatepass_enforcement::revocations) of revocations, together with the upkeep on
-//! which enforcement does not depend: [`report`] writes the status of revocations, and [`sweep`]
-//! deletes expired objects.
+//! Runs the view and the writer of revocations, together with the upkeep on which enforcement does
+//! not depend: [`report`] writes the status of revocations, and [`sweep`] deletes expired objects.
 
 mod lookalikes;
 mod report;
@@ -12,25 +11,22 @@ mod sweep;
 
 use std::sync::Arc;
 
-use gatepass_api::revocation::KIND;
 use gatepass_core::policy::revocation::RevocationCache;
 use gatepass_enforcement::clock::Clock;
 use gatepass_enforcement::kubernetes::clients::Clients;
-use gatepass_enforcement::kubernetes::resource::ResourceClient;
 use gatepass_enforcement::revocations::{StatusQueue, View, Writer};
 use report::StatusReporter;
 pub(crate) use seen::Sighting;
-use sweep::Sweeper;
 use tokio::task::JoinSet;
-
-use crate::kubernetes::sudo_requests::SudoRequests;
 
 /// The parts of a replica that read and write `Revocation` objects.
 pub struct Store {
     pub(crate) view: Arc<View>,
     pub(crate) writer: Writer,
     pub(crate) statuses: Arc<StatusReporter>,
-    pub(crate) sweeper: Sweeper,
+    clients: Clients,
+    revocations: Arc<RevocationCache>,
+    clock: Clock,
 }
 
 impl Store {
@@ -39,19 +35,15 @@ impl Store {
     pub(crate) fn new(clients: &Clients, revocations: &Arc<RevocationCache>, clock: Clock) -> Self {
         let view = View::new(clients, Arc::clone(revocations), Arc::clone(&clock));
         let statuses = StatusReporter::new(clients, Arc::clone(revocations), Arc::clone(&clock));
-        let statuses = Arc::new(statuses);
+        let view = Arc::new(view);
 
         Self {
-            writer: Writer::new(&view),
-            view: Arc::new(view),
-            sweeper: Sweeper {
-                resource: ResourceClient::gatepass(clients.slow.clone(), KIND),
-                sudo_requests: SudoRequests::new(clients),
-                revocations: Arc::clone(revocations),
-                statuses: Arc::clone(&statuses),
-                clock,
-            },
-            statuses,
+            writer: Writer::new(Arc::clone(&view)),
+            view,
+            statuses: Arc::new(statuses),
+            clients: clients.clone(),
+            revocations: Arc::clone(revocations),
+            clock,
         }
     }
 
@@ -72,7 +64,7 @@ impl Store {
         tokio::select! {
             biased;
             () = self.view.follow_forever(&status_queue) => {}
-            () = self.sweeper.sweep_forever() => {}
+            () = self.sweep_forever() => {}
             _ = tasks.join_next() => {}
         }
     }

@@ -233,20 +233,15 @@ impl Gateway {
             credential = credential.for_impersonation();
         }
         if credential_source::take_credential_change(&connection) {
-            (self.services.observer)(Observation::NewCredential {
-                credential: &credential,
-                cluster: &cluster,
-            });
+            (self.services.observer)(Observation::NewCredential(&credential, &cluster));
         }
 
         match credential.origin {
             Origin::Login(_) => {}
-            Origin::Emergency(_) => (self.services.observer)(Observation::BreakGlassUse {
-                credential: &credential,
-                headers: &head.headers,
-                remote,
-                now,
-            }),
+            Origin::Emergency(_) => {
+                let used = Observation::BreakGlassUse(&credential, &head.headers, remote);
+                (self.services.observer)(used);
+            }
         }
 
         self.authorize(&cluster, &credential, remote, now)

@@ -8,7 +8,6 @@ use axum::http::HeaderMap;
 use axum::http::header::USER_AGENT;
 use gatepass_core::flows::credential::GatewayCredential;
 use gatepass_core::policy::detection::{Analysis, Event, Finding};
-use gatepass_core::timestamp::Timestamp;
 
 use super::App;
 
@@ -19,8 +18,8 @@ pub(super) fn report_use(
     credential: &GatewayCredential,
     headers: &HeaderMap,
     remote: SocketAddr,
-    now: Timestamp,
 ) {
+    let now = (app.clock)();
     let mut findings = vec![Finding::BreakGlassUsed];
     let is_revoked = |id: &String| app.revocations.is_credential_revoked(id, now);
     if credential.ids().any(is_revoked) {

@@ -26,7 +26,7 @@ pub struct Claims(Client);
 
 impl Claims {
     pub(crate) fn new(clients: &Clients) -> Self {
-        Self(clients.quick.clone())
+        Self(clients.quick.client.clone())
     }
 
     /// Claims the notification with this ID. The Event names no user, because many users can read

@@ -57,8 +57,8 @@ pub(crate) enum WriteOutcome {
 impl SudoRequests {
     pub(crate) fn new(clients: &Clients) -> Self {
         Self {
-            objects: ResourceClient::gatepass(clients.slow.clone(), KIND),
-            watches: ResourceClient::gatepass(clients.quick.clone(), KIND),
+            objects: ResourceClient::gatepass(clients.slow.client.clone(), KIND),
+            watches: ResourceClient::gatepass(clients.quick.client.clone(), KIND),
         }
     }
 

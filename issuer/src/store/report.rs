@@ -8,9 +8,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use gatepass_api::revocation::CHECKED;
 use gatepass_api::revocation::status::{ACCEPTED, Status};
 use gatepass_api::revocation::verdict::{CONFIRMATION_TIMEOUT, SETTLE_TIME};
-use gatepass_api::revocation::{CHECKED, KIND};
 use gatepass_core::cluster::Cluster;
 use gatepass_core::flows::credential::{GatewayCredential, Origin};
 use gatepass_core::policy::revocation::RevocationCache;
@@ -18,9 +18,7 @@ use gatepass_enforcement::clock::Clock;
 use gatepass_enforcement::kubernetes::clients::Clients;
 use gatepass_enforcement::kubernetes::failure::error_message;
 use gatepass_enforcement::kubernetes::lookup::get_if_exists;
-use gatepass_enforcement::kubernetes::resource::ResourceClient;
 use gatepass_enforcement::revocations::{RevocationObject, STATUS_QUEUE_SIZE};
-use gatepass_transport::api_server::Connections;
 use gatepass_transport::sync::lock;
 use kube::api::{Patch, PatchParams};
 use kube::core::response::reason::{CONFLICT, NOT_FOUND};
@@ -42,11 +40,7 @@ type Queue = mpsc::Sender<(Instant, RevocationObject)>;
 
 /// Writes the status of revocations, from what this replica has seen.
 pub(crate) struct StatusReporter {
-    connections: Arc<dyn Connections>,
-    /// The client for `Revocation` objects that waits for a slow etcd.
-    resource: ResourceClient,
-    /// The same with a short timeout, on the watch's connections.
-    quick: ResourceClient,
+    clients: Clients,
     revocations: Arc<RevocationCache>,
     clock: Clock,
     probes: Probes,
@@ -63,9 +57,7 @@ pub(crate) struct StatusReporter {
 impl StatusReporter {
     pub(super) fn new(clients: &Clients, revocations: Arc<RevocationCache>, clock: Clock) -> Self {
         Self {
-            connections: Arc::clone(&clients.connections),
-            resource: ResourceClient::gatepass(clients.slow.clone(), KIND),
-            quick: ResourceClient::gatepass(clients.quick.clone(), KIND),
+            clients: clients.clone(),
             revocations,
             probes: Probes::default(),
             seen: Mutex::new(Seen::new(clock())),
@@ -79,13 +71,8 @@ impl StatusReporter {
         }
     }
 
-    fn seen(&self) -> MutexGuard<'_, Seen> {
+    pub(super) fn seen(&self) -> MutexGuard<'_, Seen> {
         lock(&self.seen)
-    }
-
-    /// Forgets users who were not seen for a week.
-    pub(super) fn forget_old_users(&self) {
-        self.seen().forget_old((self.clock)());
     }
 
     /// Records that revocations are enforced, either through the authorization webhook or by the
@@ -180,7 +167,7 @@ impl StatusReporter {
     /// is empty if none wrote it in time.
     pub(crate) async fn settled_status(&self, name: &str) -> Result<Status, String> {
         let read = async || {
-            let object = self.resource.api.get(name).await;
+            let object = self.clients.slow.api.get(name).await;
             let object = object.map_err(|error| error_message(&error))?;
             Ok::<_, String>(RevocationObject::new(object).status)
         };
@@ -261,7 +248,7 @@ impl StatusReporter {
             let names = std::mem::take(&mut *lock(&self.outdated));
 
             for name in names {
-                let response = get_if_exists(&self.resource.api, &name).await;
+                let response = get_if_exists(&self.clients.slow.api, &name).await;
                 match response.map(|object| object.map(RevocationObject::new)) {
                     Ok(Some(object)) if self.probes.are_needed_for(&object) => {
                         let _full = awaiting_probe.try_send((Instant::now(), object));
@@ -313,13 +300,10 @@ impl StatusReporter {
         // The watch's connections are known to work, whereas a new one may reach an API server that
         // has lost etcd. The patch names a version, so it is safe to repeat.
         let (parameters, patch) = (PatchParams::default(), Patch::Merge(patch));
-        let mut result = self.quick.api.patch_status(name, &parameters, &patch).await;
+        let Clients { quick, slow, .. } = &self.clients;
+        let mut result = quick.api.patch_status(name, &parameters, &patch).await;
         if !matches!(result, Ok(_) | Err(kube::Error::Api(_))) {
-            result = self
-                .resource
-                .api
-                .patch_status(name, &parameters, &patch)
-                .await;
+            result = slow.api.patch_status(name, &parameters, &patch).await;
         }
 
         match result {

@@ -1,14 +1,10 @@
 //! Deletes expired revocations and old sudo requests, using the API server's clock.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use gatepass_core::policy::revocation::RevocationCache;
 use gatepass_core::timestamp::Timestamp;
-use gatepass_enforcement::clock::Clock;
 use gatepass_enforcement::kubernetes::failure::error_message;
 use gatepass_enforcement::kubernetes::lookup::get_if_exists;
-use gatepass_enforcement::kubernetes::resource::ResourceClient;
 use gatepass_enforcement::revocations::RevocationObject;
 use hyper::{Request, header};
 use kube::api::DeleteParams;
@@ -17,7 +13,7 @@ use kube::core::response::reason::{CONFLICT, NOT_FOUND};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc2822;
 
-use super::report::StatusReporter;
+use super::Store;
 use crate::kubernetes::sudo_requests::SudoRequests;
 
 /// The interval between sweeps. It can be long, because an expired revocation has no effect.
@@ -43,15 +39,7 @@ pub(crate) enum SweepError {
     ClockSkew(i64),
 }
 
-pub(crate) struct Sweeper {
-    pub(super) resource: ResourceClient,
-    pub(super) sudo_requests: SudoRequests,
-    pub(super) revocations: Arc<RevocationCache>,
-    pub(super) statuses: Arc<StatusReporter>,
-    pub(super) clock: Clock,
-}
-
-impl Sweeper {
+impl Store {
     pub(super) async fn sweep_forever(&self) {
         for round in 0_u64.. {
             tokio::time::sleep(SWEEP_INTERVAL).await;
@@ -68,16 +56,16 @@ impl Sweeper {
 
     pub(crate) async fn sweep_requests(&self) -> Result<(), SweepError> {
         let now = self.verified_server_time().await?;
-        Ok(self.sudo_requests.sweep(now).await?)
+        Ok(SudoRequests::new(&self.clients).sweep(now).await?)
     }
 
     /// Deletes expired revocations, and forgets users who were not seen for a week.
     pub(super) async fn sweep(&self) -> Result<(), SweepError> {
-        self.statuses.forget_old_users();
+        self.statuses.seen().forget_old((self.clock)());
 
         let now = self.verified_server_time().await?;
         for name in self.revocations.expired_names(now) {
-            let Some(object) = get_if_exists(&self.resource.api, &name).await? else {
+            let Some(object) = get_if_exists(&self.clients.slow.api, &name).await? else {
                 continue;
             };
             let revocation = RevocationObject::new(object);
@@ -89,7 +77,7 @@ impl Sweeper {
                 continue;
             }
             let parameters = DeleteParams::default().preconditions(revocation.preconditions());
-            match self.resource.delete(&name, &parameters).await {
+            match self.clients.slow.delete(&name, &parameters).await {
                 Ok(()) => tracing::info!(name, "deleted an expired revocation"),
                 Err(kube::Error::Api(status))
                     if matches!(&*status.reason, CONFLICT | NOT_FOUND) => {}
@@ -105,7 +93,8 @@ impl Sweeper {
     async fn verified_server_time(&self) -> Result<Timestamp, SweepError> {
         let request = Request::get("/version").body(Body::empty());
         let response = self
-            .resource
+            .clients
+            .slow
             .client
             .send(request.expect("the request is valid"))
             .await?;

@@ -5,9 +5,11 @@ mod change_log;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
+use gatepass_api::revocation::KIND;
 use gatepass_core::policy::revocation::Mode;
 use gatepass_core::timestamp::Timestamp;
 use gatepass_enforcement::kubernetes::fake::{FakeApiServer, Incident};
+use gatepass_enforcement::kubernetes::resource::ResourceClient;
 use serde_json::{Value, json};
 
 use super::sweep::SweepError;
@@ -95,7 +97,7 @@ async fn status_is_written_although_new_connections_fail() {
     let fixture = Fixture::with_clients(|api_server, clients| {
         let new_connections = api_server.new_link();
         new_connections.set_cut_off(true);
-        clients.slow = new_connections.client();
+        clients.slow = ResourceClient::gatepass(new_connections.client(), KIND);
     });
     fixture.insert("bob", block_of("bob"));
 
@@ -208,7 +210,7 @@ async fn sweep_deletes_only_expired_unchanged_objects() {
         fixture
             .time
             .store(NOW.add_seconds(seconds).to_unix(), Ordering::SeqCst);
-        fixture.store.sweeper.sweep().await.unwrap();
+        fixture.store.sweep().await.unwrap();
     };
     fixture.api_server.take_requests();
 
@@ -254,7 +256,7 @@ async fn sweep_requires_agreeing_clocks() {
     for (time, clock_skew) in [(NOW.add_seconds(SKEW), SKEW), (NOW, -SKEW)] {
         fixture.time.store(time.to_unix(), Ordering::SeqCst);
         fixture.api_server.state().clock_skew = clock_skew;
-        let error = fixture.store.sweeper.sweep().await.unwrap_err();
+        let error = fixture.store.sweep().await.unwrap_err();
         assert!(
             matches!(error, SweepError::ClockSkew(skew) if skew == clock_skew),
             "{error}"
@@ -265,7 +267,7 @@ async fn sweep_requires_agreeing_clocks() {
         .time
         .store(NOW.add_seconds(SKEW).to_unix(), Ordering::SeqCst);
     fixture.api_server.state().clock = None;
-    let error = fixture.store.sweeper.sweep().await.unwrap_err();
+    let error = fixture.store.sweep().await.unwrap_err();
     assert!(matches!(error, SweepError::MissingDate), "{error}");
     assert_eq!(fixture.stored_names(), ["r"]);
 }

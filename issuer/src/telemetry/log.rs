@@ -83,7 +83,7 @@ fn describe_panic(panic: &panic::PanicHookInfo<'_>) -> String {
 }
 
 fn filter(level: tracing::Level) -> Targets {
-    // `--log` applies only to Gatepass's crates, because other crates' trace output could contain tokens.
+    // `--log` applies only to Gatepass's crates, because others' trace output could contain tokens.
     Targets::new()
         .with_default(tracing::Level::WARN)
         .with_target("gatepass_enforcement", level)

@@ -172,17 +172,9 @@ impl OpenRequest {
         }
 
         if response.extensions().get::<Repeated>().is_some() {
-            let SentRequest {
-                user,
-                path,
-                audit_id,
-            } = self.for_log();
-            tracing::warn!(
-                user,
-                audit_id,
-                path,
-                "a user's read was sent to the API server twice"
-            );
+            let user = &self.registration.credential.identity.username;
+            let (audit_id, path) = (&self.audit_id, &self.path);
+            tracing::warn!(user, audit_id, path, "a read was sent twice");
         }
 
         let status = *self.status.insert(response.status());

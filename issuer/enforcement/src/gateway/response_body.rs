@@ -8,7 +8,6 @@ use std::task::{Context, Poll};
 
 use axum::body::{Body, Bytes, HttpBody};
 use axum::response::Response;
-use gatepass_transport::memory::Stopwatch;
 use gatepass_transport::upload::is_small;
 use hyper::body::Frame;
 use tokio::sync::OwnedSemaphorePermit;
@@ -42,12 +41,6 @@ struct ResponseBody {
     _permit: Option<OwnedSemaphorePermit>,
 }
 
-impl ResponseBody {
-    fn stopwatch(&self) -> &Stopwatch {
-        &self.request.registration().response_wait
-    }
-}
-
 impl HttpBody for ResponseBody {
     type Data = Bytes;
     type Error = axum::Error;
@@ -58,9 +51,10 @@ impl HttpBody for ResponseBody {
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
         let frame = Pin::new(&mut self.body).poll_frame(context);
         if self.can_stall {
+            let stopwatch = &self.request.registration().response_wait;
             match frame {
-                Poll::Ready(Some(Ok(_))) => self.stopwatch().restart(),
-                _ => self.stopwatch().stop(),
+                Poll::Ready(Some(Ok(_))) => stopwatch.restart(),
+                _ => stopwatch.stop(),
             }
         }
         frame

@@ -7,7 +7,6 @@ use axum::http::HeaderMap;
 use gatepass_core::cluster::Cluster;
 use gatepass_core::flows::credential::GatewayCredential;
 use gatepass_core::policy::revocation::RevocationCache;
-use gatepass_core::timestamp::Timestamp;
 
 use super::settings::Settings;
 use crate::activity::ActivityTracker;
@@ -39,15 +38,7 @@ impl Services {
 /// credential may be revoked.
 pub enum Observation<'a> {
     /// A connection presents a credential that its previous request did not have.
-    NewCredential {
-        credential: &'a GatewayCredential,
-        cluster: &'a Cluster,
-    },
-    /// A request has a break-glass certificate.
-    BreakGlassUse {
-        credential: &'a GatewayCredential,
-        headers: &'a HeaderMap,
-        remote: SocketAddr,
-        now: Timestamp,
-    },
+    NewCredential(&'a GatewayCredential, &'a Cluster),
+    /// A request with these headers and from this address has a break-glass certificate.
+    BreakGlassUse(&'a GatewayCredential, &'a HeaderMap, SocketAddr),
 }

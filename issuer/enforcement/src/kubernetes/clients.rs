@@ -3,10 +3,13 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use gatepass_api::revocation::KIND;
 use gatepass_transport::api_server::{self, Connections, Endpoint};
 use gatepass_transport::sync::lock;
-use kube::{Client, Config};
+use kube::Config;
 use tower::util::rng::{HasherRng, Rng};
+
+use super::resource::ResourceClient;
 
 /// The read timeout for calls that must notice a failed API server quickly. It is longer than any
 /// watch, because a watch may have no events.
@@ -16,14 +19,15 @@ pub(crate) const SLOW_CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum number of attempts for a write that conflicts with concurrent updates.
 pub const MAX_WRITE_ATTEMPTS: usize = 5;
 
-/// Two clients for one API server. Clones share their connections.
+/// Two clients for `Revocation` objects. Clones and the clients for other kinds share their
+/// connections.
 #[derive(Clone)]
 pub struct Clients {
     pub connections: Arc<dyn Connections>,
     /// The client with [`READ_TIMEOUT`], on the connections of the watch on revocations.
-    pub quick: Client,
+    pub quick: ResourceClient,
     /// The client with [`SLOW_CALL_TIMEOUT`].
-    pub slow: Client,
+    pub slow: ResourceClient,
     rng: Arc<Mutex<dyn Rng + Send>>,
 }
 
@@ -42,8 +46,8 @@ impl Clients {
         rng: impl Rng + Send + 'static,
     ) -> Self {
         Self {
-            quick: connections.client(),
-            slow: connections.slow_client(SLOW_CALL_TIMEOUT),
+            quick: ResourceClient::gatepass(connections.client(), KIND),
+            slow: ResourceClient::gatepass(connections.slow_client(SLOW_CALL_TIMEOUT), KIND),
             connections: Arc::new(connections),
             rng: Arc::new(Mutex::new(rng)),
         }

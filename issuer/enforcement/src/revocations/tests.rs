@@ -51,7 +51,8 @@ fn defaults_cutoff_to_creation_time() {
     );
 }
 
-/// A view and a writer backed by the fake API server, with their revocation cache and a manual clock.
+/// A view and a writer backed by the fake API server, with their revocation cache and a manual
+/// clock.
 struct Fixture {
     api_server: FakeApiServer,
     view: Arc<View>,
@@ -74,11 +75,11 @@ impl Fixture {
 
         let mut clients = api_server.clients(&clock);
         change(&api_server, &mut clients);
-        let view = View::new(&clients, Arc::clone(&revocations), clock);
+        let view = Arc::new(View::new(&clients, Arc::clone(&revocations), clock));
         Self {
             api_server,
-            writer: Writer::new(&view),
-            view: Arc::new(view),
+            writer: Writer::new(Arc::clone(&view)),
+            view,
             revocations,
             time,
         }

@@ -5,7 +5,6 @@ mod watch;
 
 use std::sync::Arc;
 
-use gatepass_api::revocation::KIND;
 use gatepass_core::policy::revocation::RevocationCache;
 use kube::api::ListParams;
 use slow_checks::SlowChecks;
@@ -19,18 +18,13 @@ use crate::audit::AuditLog;
 use crate::clock::Clock;
 use crate::kubernetes::clients::Clients;
 use crate::kubernetes::failure::error_message;
-use crate::kubernetes::resource::ResourceClient;
 
 /// Keeps the revocation cache up to date while [`View::follow_forever`] and
 /// [`View::run_slow_checks`] run.
 pub struct View {
     pub(super) clients: Clients,
-    /// The client for `Revocation` objects that waits for a slow etcd.
-    pub(super) resource: ResourceClient,
-    /// The same with a short timeout, on the watch's connections.
-    pub(super) quick: ResourceClient,
     pub(super) revocations: Arc<RevocationCache>,
-    pub(super) mirror: Arc<Mirror>,
+    pub(super) mirror: Mirror,
     slow_checks: SlowChecks,
 }
 
@@ -38,9 +32,7 @@ impl View {
     pub fn new(clients: &Clients, revocations: Arc<RevocationCache>, clock: Clock) -> Self {
         Self {
             clients: clients.clone(),
-            resource: ResourceClient::gatepass(clients.slow.clone(), KIND),
-            quick: ResourceClient::gatepass(clients.quick.clone(), KIND),
-            mirror: Arc::new(Mirror::new(Arc::clone(&revocations), clock)),
+            mirror: Mirror::new(Arc::clone(&revocations), clock),
             revocations,
             slow_checks: SlowChecks::default(),
         }
@@ -53,11 +45,8 @@ impl View {
 
     /// Checks that the issuer can list revocations. The error includes a remedy.
     pub async fn check(&self) -> Result<(), String> {
-        let result = self
-            .resource
-            .api
-            .list(&ListParams::default().limit(1))
-            .await;
+        let parameters = ListParams::default().limit(1);
+        let result = self.clients.slow.api.list(&parameters).await;
         result
             .map(drop)
             .map_err(|error| format!("{}; {}", error_message(&error), remedy(&error)))

@@ -4,14 +4,13 @@ use std::sync::Arc;
 
 use gatepass_api::revocation::{GROUP, KIND, RevocationSpec, VERSION};
 use gatepass_core::flows::logout::Logout;
-use gatepass_core::policy::revocation::{RevocationCache, ValidRevocation};
+use gatepass_core::policy::revocation::ValidRevocation;
 use gatepass_core::refusal::Refusal;
 use gatepass_core::timestamp::Timestamp;
 use kube::api::{Api, PostParams};
 use kube::core::response::reason::{ALREADY_EXISTS, CONFLICT, NOT_FOUND};
 use serde_json::json;
 
-use super::mirror::Mirror;
 use super::revocation_object::RevocationObject;
 use super::view::View;
 use crate::kubernetes::clients::MAX_WRITE_ATTEMPTS;
@@ -19,7 +18,6 @@ use crate::kubernetes::failure::error_message;
 use crate::kubernetes::hedge::{CallError, hedged};
 use crate::kubernetes::lookup::get_if_exists;
 use crate::kubernetes::object::Object;
-use crate::kubernetes::resource::ResourceClient;
 
 const ERROR_PREFIX: &str = "the revocation could not be written";
 
@@ -51,24 +49,16 @@ impl CallError for WriteError {
 
 /// Writes revocations, and puts them into effect on this replica without waiting for the watch.
 pub struct Writer {
-    /// The client for `Revocation` objects that waits for a slow etcd.
-    resource: ResourceClient,
-    /// The same with a short timeout, on the watch's connections.
-    quick: ResourceClient,
-    revocations: Arc<RevocationCache>,
-    mirror: Arc<Mirror>,
+    view: Arc<View>,
     /// A logout holds one of these locks while it checks the limit and writes. All logouts of one
     /// user take the same lock. Each holds the last revocation that was written under it.
     logout_locks: [tokio::sync::Mutex<Option<RevocationSpec>>; 32],
 }
 
 impl Writer {
-    pub fn new(view: &View) -> Self {
+    pub fn new(view: Arc<View>) -> Self {
         Self {
-            resource: view.resource.clone(),
-            quick: view.quick.clone(),
-            revocations: Arc::clone(&view.revocations),
-            mirror: Arc::clone(&view.mirror),
+            view,
             logout_locks: Default::default(),
         }
     }
@@ -83,7 +73,7 @@ impl Writer {
         } = logout;
 
         // A repeated logout of the same session creates no new object, so the limit does not apply.
-        let is_new = || self.revocations.count_sessions(session) == 0;
+        let is_new = || self.view.revocations.count_sessions(session) == 0;
         if !is_new() {
             return Ok(self.put(&revocation.name, &revocation.spec).await?);
         }
@@ -96,7 +86,7 @@ impl Writer {
 
         // This logout may have waited for an earlier attempt of the same client.
         if is_new() {
-            logout.check_limit(&self.revocations)?;
+            logout.check_limit(&self.view.revocations)?;
         } else if last_written.as_ref() == Some(&revocation.spec) {
             return Ok(());
         }
@@ -111,7 +101,8 @@ impl Writer {
     /// regains access.
     pub async fn put(&self, name: &str, spec: &RevocationSpec) -> Result<(), WriteError> {
         let attempt = |api| self.create_or_merge(api, name, spec);
-        hedged(attempt(&self.resource.api), attempt(&self.quick.api)).await
+        let clients = &self.view.clients;
+        hedged(attempt(&clients.slow.api), attempt(&clients.quick.api)).await
     }
 
     async fn create_or_merge(
@@ -163,7 +154,7 @@ impl Writer {
     fn apply_locally(&self, object: Object) -> Result<(), WriteError> {
         let revocation = RevocationObject::new(object);
         revocation.validate().map_err(WriteError::Invalid)?;
-        self.mirror.apply_own_write(revocation);
+        self.view.mirror.apply_own_write(revocation);
         Ok(())
     }
 }

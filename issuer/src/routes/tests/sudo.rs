@@ -692,7 +692,7 @@ async fn limits_stored_requests_per_user() {
         .assert_denied(Error::DailyLimit(200));
     for (seconds, expected_count) in [(30 * 86400, 200), (30 * 86400 + 1, 0)] {
         issuer.set_clock_offset(seconds);
-        issuer.app.store.sweeper.sweep_requests().await.unwrap();
+        issuer.app.store.sweep_requests().await.unwrap();
         assert_eq!(issuer.api_server.state().objects.len(), expected_count);
     }
 }

@@ -83,7 +83,7 @@ impl StatusReporter {
             )
             .await;
 
-            let result = webhook_probe::probe(&*self.connections, PROBE_CONNECTIONS).await;
+            let result = webhook_probe::probe(&*self.clients.connections, PROBE_CONNECTIONS).await;
             self.probes.record(&result);
             observer(&result);
 
@@ -97,7 +97,7 @@ impl StatusReporter {
                 // Another replica may have confirmed the revocation during the probe. The warning
                 // would then be lost in a conflict.
                 if result.proven_failure().is_some()
-                    && let Ok(current) = self.resource.api.get(&object.name).await
+                    && let Ok(current) = self.clients.slow.api.get(&object.name).await
                 {
                     object = RevocationObject::new(current);
                 }

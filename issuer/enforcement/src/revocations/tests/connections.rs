@@ -157,12 +157,12 @@ async fn read_that_cannot_connect_discards_no_connection_and_confirms_nothing() 
             };
             async move { client.send(request).await }
         });
-        clients.quick = kube::Client::new(service, "default");
+        clients.quick = ResourceClient::gatepass(kube::Client::new(service, "default"), KIND);
 
         // The slow checks always need a new connection.
         let slow_link = api_server.new_link();
         slow_link.set_cut_off(true);
-        clients.slow = slow_link.client();
+        clients.slow = ResourceClient::gatepass(slow_link.client(), KIND);
     });
 
     tokio::spawn(fixture.follow_forever());

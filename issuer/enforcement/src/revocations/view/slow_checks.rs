@@ -84,7 +84,7 @@ impl View {
         let check = self.mirror.start_check();
         let parameters = ListParams::default().limit(PAGE_SIZE);
         let list = self.list(
-            &self.resource,
+            &self.clients.slow,
             parameters,
             check,
             check.view_version,
@@ -113,8 +113,8 @@ impl View {
 
         let check = self.mirror.start_check();
         let read = async {
-            let request = self.resource.version_request(Source::Etcd)?;
-            self.resource.read_version(request).await
+            let request = self.clients.slow.version_request(Source::Etcd)?;
+            self.clients.slow.read_version(request).await
         };
         // The quick read has already reported that the API server has a problem.
         let Ok(Ok(version)) = timeout(SLOW_CALL_TIMEOUT, read).await else {

@@ -103,7 +103,7 @@ impl View {
     ) -> kube::Result<()> {
         let check = self.mirror.start_check();
         let parameters = ListParams::default();
-        self.list(&self.quick, parameters, check, 0, status_queue)
+        self.list(&self.clients.quick, parameters, check, 0, status_queue)
             .await
     }
 
@@ -172,7 +172,7 @@ impl View {
         let check = self.mirror.start_check();
         let parameters = WatchParams::default().timeout(timeout);
         let version = check.view_version.to_string();
-        let mut changes = self.quick.watch(&parameters, &version).await?;
+        let mut changes = self.clients.quick.watch(&parameters, &version).await?;
 
         while let Some(change) = changes.try_next().await? {
             match change {
@@ -231,7 +231,7 @@ impl View {
     }
 
     async fn read_version(&self, source: Source) -> kube::Result<u64> {
-        let mut request = self.quick.version_request(source)?;
+        let mut request = self.clients.quick.version_request(source)?;
 
         // Connecting has its own timeout, and its duration says nothing about etcd.
         let mut connection = capture_connection(&mut request);
@@ -242,7 +242,7 @@ impl View {
 
         tokio::select! {
             biased;
-            version = self.quick.read_version(request) => version,
+            version = self.clients.quick.read_version(request) => version,
             () = deadline => Err(timed_out()),
         }
     }

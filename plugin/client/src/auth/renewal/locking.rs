@@ -1,7 +1,7 @@
 //! Lets one process renew a credential, while the others wait for its result or use the cached one.
 //!
-//! A renewal holds the `Issue` lock. A process that had to wait for that lock looks for the holder's
-//! result before it makes an attempt of its own.
+//! A renewal holds the `Issue` lock. A process that had to wait for that lock looks for the
+//! holder's result before it makes an attempt of its own.
 
 use time::OffsetDateTime;
 
