@@ -54,7 +54,8 @@ enum WaitingFor {
 struct UploadBody(Arc<Mutex<State>>);
 
 impl Upload {
-    /// Returns the upload of a request. The first call wraps the body.
+    /// Returns the upload of a request. The first call wraps the body, and stores the upload in the
+    /// request's extensions. Whoever replaces the body must remove it from there.
     pub fn of(request: &mut Request<Body>) -> Self {
         if let Some(upload) = request.extensions().get::<Self>() {
             return upload.clone();

@@ -19,6 +19,7 @@ use gatepass_api::revocation::verdict::{AccountReport, Verdict};
 use gatepass_api::revocation::{API_VERSION, KIND, RevocationSpec, Target};
 use gatepass_enforcement::gateway::{CredentialSource, Rejection};
 use gatepass_escape::{argument, check_typed_name};
+use gatepass_transport::upload::Upload;
 use page::{ActiveUsersPage, Banner};
 use serde_json::{Value, json};
 
@@ -145,6 +146,7 @@ async fn call_revocations_api(
     }
     head.headers
         .insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    head.extensions.remove::<Upload>();
 
     let request = Request::from_parts(
         head,
