@@ -39,21 +39,22 @@ fn start_world(name: &'static str, algorithm: &str) -> World {
     }
 }
 
-fn assert_every_flow_works(world: &World) {
-    let alice = world.machine_via_gateway("alice");
+fn assert_every_flow_works(world: &World, name: &'static str) {
+    // The logout below stays in the shared cluster, so each test has a user of its own.
+    world.idp.set_user(name, &json!({"groups": ["dev"]}));
+    let user = world.machine_via_gateway(name);
     until("the session was refreshed", || {
-        alice.kubectl(&["get", "pods"]).expect_ok();
-        alice.forget_credential();
+        user.kubectl(&["get", "pods"]).expect_ok();
+        user.forget_credential();
         world.idp.stats().refreshes() > 0
     });
-    assert_eq!(alice.opened_urls().len(), 1);
+    assert_eq!(user.opened_urls().len(), 1);
 
     world.idp.set(&json!({"ttl": {"IdToken": 600}}));
-    alice
-        .gatepass(&["sudo", "--reason=INC-1", "--", "kubectl", "get", "pods"])
+    user.gatepass(&["sudo", "--reason=INC-1", "--", "kubectl", "get", "pods"])
         .expect_ok();
 
-    let cookie = dashboard::log_in(world, "alice");
+    let cookie = dashboard::log_in(world, name);
     let dashboard_status = || {
         let url = format!(
             "{}/ui/clusters/main/api/v1/namespaces/default/pods",
@@ -69,7 +70,7 @@ fn assert_every_flow_works(world: &World) {
     };
     assert_eq!(dashboard_status(), 200);
 
-    world.idp.back_channel_logout("alice", CLIENT_ID);
+    world.idp.back_channel_logout(name, CLIENT_ID);
     assert_eq!(dashboard_status(), 403);
 }
 
@@ -77,11 +78,11 @@ fn assert_every_flow_works(world: &World) {
 #[test]
 #[ignore = "tools: needs Node.js 26"]
 fn every_flow_accepts_ml_dsa() {
-    assert_every_flow_works(&start_world("ml-dsa", "ML-DSA-87"));
+    assert_every_flow_works(&start_world("ml-dsa", "ML-DSA-87"), "milo");
 }
 
 #[test]
 #[ignore = "tools: needs Node.js 26"]
 fn every_flow_accepts_the_name_ed25519() {
-    assert_every_flow_works(&start_world("ed25519", "Ed25519"));
+    assert_every_flow_works(&start_world("ed25519", "Ed25519"), "edda");
 }
