@@ -190,7 +190,7 @@ impl SudoRequests {
         Err(error)
     }
 
-    /// Makes a [hedged](super::hedge) call.
+    /// Makes a [hedged](gatepass_enforcement::kubernetes::hedge) call.
     async fn call<'a, T, F: Future<Output = kube::Result<T>>>(
         &'a self,
         attempt: impl Fn(&'a ResourceClient) -> F,

@@ -18,7 +18,7 @@ use crate::server::stream_reset::StreamExecutor;
 use crate::server::{ConnectionHandle, ListenerRole};
 
 /// Maximum total size of a request's headers. The largest header is a gateway token, which contains
-/// up to [`gatepass_api::limit::NAMES`] bytes of group names, encoded in base64.
+/// up to `gatepass_api::limit::NAMES` bytes of group names, encoded in base64.
 const MAX_HEADER_BYTES: usize = 80 * 1024;
 const MAX_HEADER_COUNT: usize = 64;
 /// The number of `Cookie` headers allowed in addition to `MAX_HEADER_COUNT`. Browsers keep at most
