@@ -16,6 +16,8 @@ exec unshare --cgroup --mount sh -c 'mount --bind "$0" "$1" && shift && exec "$@
 
 pub(crate) struct Version {
     pub(crate) name: &'static str,
+    /// Whether socket buffers count against the limit.
+    pub(crate) counts_sockets: bool,
     mount: &'static str,
     /// What precedes the path in `/proc/self/cgroup`.
     prefix: &'static str,
@@ -30,6 +32,7 @@ pub(crate) struct Version {
 static VERSIONS: [Version; 2] = [
     Version {
         name: "v1, whose limit excludes sockets",
+        counts_sockets: false,
         mount: "/sys/fs/cgroup/memory",
         prefix: ":memory:/",
         limit_file: "memory.limit_in_bytes",
@@ -38,6 +41,7 @@ static VERSIONS: [Version; 2] = [
     },
     Version {
         name: "v2",
+        counts_sockets: true,
         mount: "/sys/fs/cgroup",
         prefix: "0::/",
         limit_file: "memory.max",

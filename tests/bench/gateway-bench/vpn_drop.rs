@@ -64,15 +64,16 @@ struct StalledClients {
     _runtime: Runtime,
 }
 
-/// In bytes.
-#[derive(Clone, Copy, Default)]
-struct Memory {
+/// The largest samples, in bytes. Each can be from a different moment.
+#[derive(Default)]
+struct Peaks {
     heap: u64,
     sockets: u64,
+    total: u64,
 }
 
 struct Outcome {
-    peak: Memory,
+    peaks: Peaks,
     requests: usize,
     failed_requests: usize,
     has_received_all_events: bool,
@@ -97,7 +98,9 @@ pub(crate) fn measure(world: &World) -> io::Result<()> {
         let outcome = scenario.run_drop(pause)?;
         print_outcome(name, &outcome, &replica)?;
 
-        let fits = cgroup.is_none() || outcome.peak.total() < MEMORY_LIMIT;
+        let fits = cgroup
+            .as_ref()
+            .is_none_or(|cgroup| outcome.peaks.charged_to(cgroup) < MEMORY_LIMIT);
         is_goal_met &= fits && outcome.failed_requests == 0 && outcome.has_received_all_events;
     }
 
@@ -139,7 +142,7 @@ fn start_replica(world: &World) -> io::Result<(Option<Cgroup>, Replica)> {
 }
 
 fn print_outcome(name: &str, outcome: &Outcome, replica: &Replica) -> io::Result<()> {
-    let Outcome { peak, .. } = outcome;
+    let Outcome { peaks, .. } = outcome;
     let watch = if outcome.has_received_all_events {
         "received all events"
     } else {
@@ -147,10 +150,12 @@ fn print_outcome(name: &str, outcome: &Outcome, replica: &Replica) -> io::Result
     };
 
     print_line(format!(
-        "  {name}\n    peak: {} MiB, of which {} MiB in sockets\n    working user: {} of {} \
-         requests failed, and the watch {watch}\n    so far: {} watches shed, {} audit records lost",
-        peak.total() >> 20,
-        peak.sockets >> 20,
+        "  {name}\n    peaks: {} MiB in the heap, {} MiB in sockets, {} MiB in both\n    working \
+         user: {} of {} requests failed, and the watch {watch}\n    so far: {} watches shed, {} \
+         audit records lost",
+        peaks.heap >> 20,
+        peaks.sockets >> 20,
+        peaks.total >> 20,
         outcome.failed_requests,
         outcome.requests,
         metric(
@@ -197,9 +202,9 @@ impl<'a> Scenario<'a> {
         let mut connection = self.working_user.connect(Http2);
         let watch = runtime().spawn(receives_all_events(connection.watch()));
 
-        let (peak, results) = std::thread::scope(|scope| {
+        let (peaks, results) = std::thread::scope(|scope| {
             let [(sampling, sampling_end), (working, working_end)] = [channel(), channel()];
-            let peak = scope.spawn(move || self.sample_peak(&sampling_end));
+            let peaks = scope.spawn(move || self.sample_peaks(&sampling_end));
             let results = scope.spawn(move || {
                 let request = |()| runtime().block_on(request_succeeds(&mut connection));
                 let results = ticks(REQUEST_INTERVAL, &working_end).map(request);
@@ -209,14 +214,14 @@ impl<'a> Scenario<'a> {
             self.write_events(pause);
             runtime().block_on(sleep(SETTLING_TIME));
             drop((sampling, working));
-            (peak.join(), results.join())
+            (peaks.join(), results.join())
         });
 
         let has_exited = |_| io::Error::other("the replica has exited, probably out of memory");
-        let (peak, results) = (peak.map_err(has_exited)??, results.map_err(has_exited)?);
+        let (peaks, results) = (peaks.map_err(has_exited)??, results.map_err(has_exited)?);
         watch.abort();
         Ok(Outcome {
-            peak,
+            peaks,
             requests: results.len(),
             failed_requests: results.iter().filter(|succeeded| !**succeeded).count(),
             has_received_all_events: runtime().block_on(watch).unwrap_or(false),
@@ -238,16 +243,17 @@ impl<'a> Scenario<'a> {
         }
     }
 
-    fn sample_peak(&self, end: &Receiver<()>) -> io::Result<Memory> {
-        let mut peak = Memory::default();
+    fn sample_peaks(&self, end: &Receiver<()>) -> io::Result<Peaks> {
+        let mut peaks = Peaks::default();
         for () in ticks(SAMPLE_INTERVAL, end) {
-            let sample = Memory {
-                heap: u64::from(self.replica.memory()) << 10,
-                sockets: self.socket_memory()?,
-            };
-            peak = std::cmp::max_by_key(peak, sample, Memory::total);
+            let heap = u64::from(self.replica.memory()) << 10;
+            let sockets = self.socket_memory()?;
+
+            peaks.heap = peaks.heap.max(heap);
+            peaks.sockets = peaks.sockets.max(sockets);
+            peaks.total = peaks.total.max(heap + sockets);
         }
-        Ok(peak)
+        Ok(peaks)
     }
 
     /// Selects the sockets by port, because a closed socket keeps its unsent data, but belongs to no
@@ -294,9 +300,14 @@ impl StalledClients {
     }
 }
 
-impl Memory {
-    fn total(&self) -> u64 {
-        self.heap + self.sockets
+impl Peaks {
+    /// Returns the peak of the memory that counts against the cgroup's limit.
+    fn charged_to(&self, cgroup: &Cgroup) -> u64 {
+        if cgroup.version.counts_sockets {
+            self.total
+        } else {
+            self.heap
+        }
     }
 }
 
