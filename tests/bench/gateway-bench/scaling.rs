@@ -129,8 +129,10 @@ pub(crate) fn revocations(world: &World) -> io::Result<()> {
     let mut endpoint = Endpoint::through_gateway(world, &world.machine_via_gateway("alice"));
     let labels = ["replica startup, s", "GET, p50, ms", "issuer memory, MB"];
     compare("revocations", 10_000, labels, |count| {
-        let accepted_status =
-            json!({"conditions": [{"type": "Accepted", "status": "True", "reason": "Checked"}]});
+        // Without the generation, a replica would take each revocation for a new one, and audit it.
+        let accepted_status = json!({"conditions": [
+            {"type": "Accepted", "status": "True", "reason": "Checked", "observedGeneration": 1},
+        ]});
         let objects = (0..count).map(|number| {
             let name = format!("left-{number}");
             let mut object = revocation(
