@@ -24,16 +24,17 @@ use crate::notifications::{Notifier, Outbox};
 use crate::store::Store;
 use crate::telemetry::findings::FindingReporter;
 
-/// The state that all handlers share.
+/// The state that all handlers share. axum clones it several times for each request, so a clone of
+/// a field must neither allocate nor take a lock.
 #[derive(Clone)]
 pub struct App {
     pub config: SharedConfig,
     pub revocations: Arc<RevocationCache>,
     pub store: Arc<Store>,
     pub(crate) sudo_requests: Arc<SudoRequests>,
-    pub(crate) claims: Claims,
+    pub(crate) claims: Arc<Claims>,
     /// The logouts whose revocations are being written.
-    pub(crate) logouts: DetachedTasks,
+    pub(crate) logouts: Arc<DetachedTasks>,
     pub audit: AuditLog,
     /// The store records changes to the revocations for as long as this exists.
     _revocation_recorder: Arc<RevocationRecorder>,
@@ -69,8 +70,8 @@ impl App {
             revocations,
             store,
             sudo_requests: Arc::new(SudoRequests::new(clients)),
-            claims: Claims::new(clients),
-            logouts: DetachedTasks::new(),
+            claims: Arc::new(Claims::new(clients)),
+            logouts: Arc::new(DetachedTasks::new()),
             audit,
             _revocation_recorder: recorder,
             findings: Arc::new(FindingReporter::new(Arc::clone(&metrics))),

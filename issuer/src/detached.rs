@@ -10,7 +10,6 @@ use tokio_util::sync::CancellationToken;
 /// server.
 pub(crate) const MAX_DETACHED_TASKS: u32 = 256;
 
-#[derive(Clone)]
 pub(crate) struct DetachedTasks {
     slots: Arc<Semaphore>,
     cancellation: CancellationToken,

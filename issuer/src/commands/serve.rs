@@ -167,7 +167,7 @@ impl Replica {
 
         let sinks = Sinks {
             audit_writer,
-            delivery: tokio::spawn(outbox.run(app.claims.clone(), Arc::clone(&app.clock))),
+            delivery: tokio::spawn(outbox.run(Arc::clone(&app.claims), Arc::clone(&app.clock))),
         };
         let (gateway, workers) = match targets.startup.gateway {
             Some(settings) => {
@@ -279,7 +279,7 @@ impl Replica {
             role: ListenerRole::Public,
             ..limits
         };
-        let logouts = app.logouts.clone();
+        let logouts = Arc::clone(&app.logouts);
         let router = routes::router(app, self.gateway.clone());
         let tls = Some(targets.tls);
         let mut unfinished = server::serve(

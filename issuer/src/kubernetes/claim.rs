@@ -21,7 +21,6 @@ pub(crate) enum Claim {
     Lost,
 }
 
-#[derive(Clone)]
 pub struct Claims(Client);
 
 impl Claims {

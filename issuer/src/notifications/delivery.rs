@@ -43,7 +43,7 @@ pub struct Outbox {
 
 impl Outbox {
     /// Delivers messages until every notifier has been dropped and the queues are empty.
-    pub async fn run(mut self, claims: Claims, clock: Clock) {
+    pub async fn run(mut self, claims: Arc<Claims>, clock: Clock) {
         let mut schedule = Schedule::new();
         while let Some((queued_at, message)) = self.next().await {
             if message.kind == MessageKind::BreakGlassUsed
