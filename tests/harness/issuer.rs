@@ -688,12 +688,7 @@ impl Issuer {
         name: &str,
         change: impl FnOnce(&mut Value),
     ) -> Replica {
-        let mut variables = self.server.variables.clone();
-        if program != self.server.program {
-            // The first release fails to start if `HTTPS_PROXY` is set.
-            variables.push((PROXY.0, String::new()));
-        }
-        self.start_replica(program, name, variables, change)
+        self.start_replica(program, name, self.server.variables.clone(), change)
     }
 
     /// Starts a replica with a fake clock.

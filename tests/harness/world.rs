@@ -62,18 +62,6 @@ impl World {
         })
     }
 
-    /// Like `with_setup`, with the P-256 client CA that an upgrade from 0.4.0 keeps.
-    pub fn upgraded(
-        dirs: &TestDirs,
-        name: &'static str,
-        configure: impl FnOnce(&IssuerSetup),
-    ) -> Self {
-        Self::with_setup(dirs, name, |setup| {
-            setup.use_p256_client_ca();
-            configure(setup);
-        })
-    }
-
     /// Starts an environment whose issuer is also the gateway to the API server.
     pub fn behind_gateway(dirs: &TestDirs, name: &'static str) -> Self {
         Self::with_setup(dirs, name, IssuerSetup::enable_gateway)

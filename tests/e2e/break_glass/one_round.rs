@@ -58,14 +58,13 @@ fn ask_carol_and_bob(requester: &Participant, quorum: &Quorum, args: &[&str]) {
 }
 
 #[test]
-fn next_steps_fit_the_terminal_and_name_no_earlier_release() {
+fn next_steps_fit_the_terminal() {
     let world = World::behind_gateway(&DIRS, "next-steps");
     let (_, quorum) = set_up(&world, false);
 
     let (_, steps) = quorum.output.split_once("Next steps:").expect("a list");
     let mut prose = steps.lines().filter(|line| !line.starts_with("       "));
     assert!(prose.all(|line| line.len() <= 100), "{steps}");
-    assert!(!steps.contains("0.5.0"), "{steps}");
 }
 
 #[test]

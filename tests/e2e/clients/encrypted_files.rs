@@ -5,7 +5,6 @@ use std::process::Command;
 
 use harness::break_glass::participant::{KeyKind, Participant};
 use harness::break_glass::quorum::{OPEN_ARGS, Quorum};
-use harness::issuer::IssuerSetup;
 use harness::net::pki::TestCa;
 use harness::system::panics::CheckedOutput as _;
 use harness::system::paths::{binary, released};
@@ -69,7 +68,7 @@ fn shares_open_after_upgrade_and_rollback() {
 #[test]
 #[ignore = "release: needs the previous release and OpenSSH"]
 fn recordings_open_after_upgrade_and_rollback() {
-    let world = World::upgraded(&DIRS, "recordings", IssuerSetup::enable_gateway);
+    let world = World::behind_gateway(&DIRS, "recordings");
     for command in [
         "create namespace encrypted",
         "-n encrypted create serviceaccount default",

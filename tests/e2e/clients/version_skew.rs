@@ -6,7 +6,7 @@ use std::path::Path;
 
 use harness::client::library::Library::{Node, Python};
 use harness::client::machine::Machine;
-use harness::issuer::{IssuerSetup, Replica};
+use harness::issuer::Replica;
 use harness::system::paths::{binary, released};
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;
@@ -99,7 +99,7 @@ fn old_plugin_works_with_new_issuer() {
 #[ignore = "release: needs git history and client libraries"]
 fn old_kubeconfig_survives_rolling_upgrade() {
     for (name, lacks_gateway_flag) in [("skew-first", true), ("skew-previous", false)] {
-        let mut world = World::upgraded(&DIRS, name, IssuerSetup::enable_gateway);
+        let mut world = World::behind_gateway(&DIRS, name);
         let user = admin_machine(&world, name);
         let assert_clients_work = || {
             user.whoami();
@@ -131,7 +131,7 @@ fn old_kubeconfig_survives_rolling_upgrade() {
 #[test]
 #[ignore = "release: needs git history and client libraries"]
 fn new_kubeconfig_works_with_old_replicas() {
-    let mut world = World::upgraded(&DIRS, "rollback-previous", IssuerSetup::enable_gateway);
+    let mut world = World::behind_gateway(&DIRS, "rollback-previous");
     let user = admin_machine(&world, "rollback-previous");
     set_up(&user, &world.issuer.url);
 

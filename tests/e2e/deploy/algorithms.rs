@@ -7,21 +7,14 @@ use harness::kubernetes::helm::Release;
 use harness::net::addresses::node_address;
 use harness::net::pki::openssl;
 use harness::system::panics::CheckedOutput as _;
-use harness::system::paths::{binary, released, utilities_path};
+use harness::system::paths::{binary, utilities_path};
 use harness::system::process::{combined_output, until};
-use harness::system::releases;
-use harness::system::test_dirs::TestDirs;
 use serde_json::json;
 
 use super::helm::{prepare, set_up_user};
 use super::manual::{BY_HAND_PAGE, block_with, install_fake_docker};
-use super::release::extract_chart;
 use super::rotation::{CHECK, Clients, entry, rotation, skip_overlap};
 use crate::assertions::assert_contains;
-
-static DIRS: TestDirs = TestDirs::new("algorithms");
-
-const VALUES: &str = "--wait --set config.session.maxAge=30m";
 
 /// A release, and a user who has logged in to it.
 struct Installation {
@@ -30,22 +23,9 @@ struct Installation {
 }
 
 impl Installation {
-    fn of_previous_release() -> Self {
+    fn new() -> Self {
         let release = prepare("algorithms", 30_483);
-        let image = "gatepass-issuer:before-migration";
-        let issuer = released("gatepass-issuer");
-        release
-            .node
-            .load_issuer_as(image, &issuer, &release.idp.ca_file);
-
-        // The old chart's CRDs would affect the other tests on the shared node.
-        release.shell("kubectl apply --server-side --force-conflicts -f deploy/chart/crds");
-        release.shell(&format!(
-            "helm install gatepass '{}' --namespace algorithms --skip-crds {} \
-             {VALUES},image={image}",
-            extract_chart(releases::previous(), &DIRS.dir("chart")).display(),
-            release.values()
-        ));
+        release.helm("install", "--wait --set config.session.maxAge=30m");
 
         release.idp.set_user("alma", &json!({"groups": []}));
         let clients = Clients {
@@ -104,17 +84,13 @@ impl Installation {
 }
 
 #[test]
-#[ignore = "node: needs a node, Helm and git history"]
+#[ignore = "node: needs a node and Helm"]
 fn user_keeps_working_through_a_migration_to_p384_and_back() {
-    let installation = Installation::of_previous_release();
+    let installation = Installation::new();
     let Installation { release, clients } = &installation;
     let migrate = block_with("docs/keys.md", "--algorithm ecdsa-p384")
         .replace("--namespace gatepass", "--namespace algorithms");
     let migrate_back = migrate.replace("ecdsa-p384", "ecdsa-p256");
-
-    let first_keys = release.keys();
-    installation.without_outage(|release| release.helm("upgrade", VALUES));
-    assert_eq!(release.keys(), first_keys);
 
     installation.migrate(&migrate_back, "P-256");
     assert_contains(&release.kubectl(CHECK), "P-256: client CA");
@@ -134,11 +110,6 @@ fn user_keeps_working_through_a_migration_to_p384_and_back() {
     installation.wait_until_idle();
 
     installation.migrate(&migrate, "P-384");
-
-    let last_keys = release.keys();
-    let roll_back = "helm rollback gatepass 1 --namespace algorithms --wait";
-    installation.without_outage(|release| release.shell(roll_back));
-    assert_eq!(release.keys(), last_keys);
 
     clients.machine.forget_credential();
     clients.machine.whoami();

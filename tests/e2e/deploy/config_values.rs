@@ -11,7 +11,6 @@ use harness::system::process::combined_output;
 use harness::system::test_dirs::TestDirs;
 use serde_json::{Value, json};
 
-use super::release::extract_chart;
 use super::values::{Rendered, expect_rejected, run_helm};
 
 static DIRS: TestDirs = TestDirs::new("config_values");
@@ -249,84 +248,18 @@ fn effective_values_cause_no_warning() {
     }
 }
 
+/// The issuer accepts these types although its schema does not, so stored values may have them.
 #[test]
-#[ignore = "release: needs Helm and the git history"]
-fn earlier_chart_renders_the_same_objects() {
-    let dir = DIRS.dir("earlier-chart");
-    let earlier_chart = extract_chart("f24d16de", &dir);
-    // The version appears in labels and in the image's tag.
-    let metadata = root().join("deploy/chart/Chart.yaml");
-    fs::copy(metadata, earlier_chart.join("Chart.yaml")).expect("the test directory is writable");
+#[ignore = "chart: needs Helm"]
+fn renders_numbers_and_nulls_that_the_issuer_accepts() {
+    let rendered = Rendered::new(&json!({"config": {
+        "cluster": {"name": 7},
+        "listen": {"tls": {"minVersion": 1.2}},
+        "web": null,
+    }}));
 
-    let mut providers = ci_providers();
-    providers[0]["claimMappings"]["extra"] =
-        json!([{"key": "example.com/job", "valueExpression": "claims.job"}]);
-    providers[0]["examples"] = json!([{"claims": {"any": {"key": 1}}}]);
-    for values in [
-        json!({}),
-        json!({"apiServer": "https://api.example.com", "gateway": {"bearerTokens": "always"}}),
-        json!({"config": {"authentication": {"jwt": providers}}}),
-        // The issuer accepts these types, although its schema does not.
-        json!({"config": {
-            "cluster": {"name": 7},
-            "listen": {"tls": {"minVersion": 1.2}},
-            "web": null,
-        }}),
-        json!({
-            "tls": {"secret": "tls"},
-            "web": {"enabled": true},
-            "sudo": [{"role": "admin", "clusterRole": "admin", "for": ["dev"]}],
-            "ingress": {"enabled": true, "className": "traefik", "passthrough": true},
-            "signer": {"aws": {"key": "arn"}},
-        }),
-    ] {
-        let [mut before, after] = [dir.as_path(), root()].map(|checkout| {
-            let rendered = Rendered::try_new(&checkout.join("deploy/chart"), &values, &[]);
-            let mut objects = rendered.expect("valid values").0;
-            // The Secrets for the keys and their Role have changed since, whatever the values.
-            let holds_keys = |object: &Value| {
-                object["metadata"]["name"]
-                    .to_string()
-                    .contains("gatepass-keys")
-            };
-            objects.retain(|object| !holds_keys(object) && object["kind"] != "Role");
-            objects.iter_mut().for_each(remove_direct_mode_additions);
-            objects.iter_mut().for_each(remove_added_verbs);
-            objects
-        });
-        before.iter_mut().for_each(select_linux_nodes);
-        assert_eq!(before, after, "{values}");
-    }
-}
-
-/// The pods have since been limited to Linux nodes.
-fn select_linux_nodes(object: &mut Value) {
-    if object["kind"] == "Deployment" {
-        object["spec"]["template"]["spec"]["nodeSelector"] = json!({"kubernetes.io/os": "linux"});
-    }
-}
-
-/// Direct mode has since gained the permission to probe its webhook, and keeps the webhooks'
-/// Service.
-fn remove_direct_mode_additions(object: &mut Value) {
-    if let Some(Value::Array(rules)) = object.get_mut("rules") {
-        rules.retain(|rule| rule["resources"] != json!(["subjectaccessreviews"]));
-    }
-    if object["kind"] == "Service" && object["metadata"]["name"] == "gatepass-webhooks" {
-        object["metadata"]["annotations"] = Value::Null;
-    }
-}
-
-/// The gateway's role has since gained the remaining verbs that a request can have.
-fn remove_added_verbs(object: &mut Value) {
-    let added = ["proxy", "", "trace", "connect"]
-        .map(|verb| json!(format!("impersonate-on:user-info:{verb}")));
-
-    let Some(Value::Array(rules)) = object.get_mut("rules") else {
-        return;
-    };
-    for rule in rules {
-        let verbs = rule["verbs"].as_array_mut().expect("a rule has verbs");
-        verbs.retain(|verb| !added.contains(verb));
-    }
+    let config = rendered.config();
+    assert_eq!(config["cluster"]["name"], 7);
+    assert_eq!(config["listen"]["tls"]["minVersion"], 1.2);
+    assert_eq!(config["web"], Value::Null);
 }

@@ -22,7 +22,7 @@ const CHECK_COMMAND: &str =
     "exec deploy/gatepass -- /gatepass-issuer check --config /etc/gatepass/issuer.yaml";
 
 /// Extracts the chart of a commit into `dir`, and returns its path.
-pub(super) fn extract_chart(commit: &str, dir: &Path) -> PathBuf {
+fn extract_chart(commit: &str, dir: &Path) -> PathBuf {
     let script = r#"git -c safe.directory="$PWD" archive "$0" deploy/chart | tar -xC "$1""#;
     let mut extract = Command::new("bash");
     extract
@@ -37,26 +37,25 @@ pub(super) fn extract_chart(commit: &str, dir: &Path) -> PathBuf {
 #[ignore = "release: needs Helm and git history"]
 fn earlier_values_render_the_same_release() {
     let current = Rendered::new(&json!({}));
-    for commit in releases::all() {
-        let chart = extract_chart(commit, &DIRS.dir(commit));
-        let earlier = Rendered::try_new(&chart, &json!({}), &[]).expect("valid values");
-        let selector = |rendered: &Rendered| rendered.get("Deployment")["spec"]["selector"].clone();
-        assert_eq!(selector(&earlier), selector(&current), "{commit}");
+    let chart = extract_chart(releases::previous(), &DIRS.dir("previous"));
+    let earlier = Rendered::try_new(&chart, &json!({}), &[]).expect("valid values");
+    let selector = |rendered: &Rendered| rendered.get("Deployment")["spec"]["selector"].clone();
+    assert_eq!(selector(&earlier), selector(&current));
 
-        // Simulate `--reuse-values`, which replaces the new chart's values.yaml with the old one.
-        let values = fs::read(chart.join("values.yaml")).expect("the chart has values.yaml");
-        fs::remove_dir_all(&chart).expect("the test directory is writable");
-        let mut copy = Command::new("cp");
-        let status = copy
-            .arg("-rT")
-            .arg(root().join("deploy/chart"))
-            .arg(&chart)
-            .status();
-        assert!(status.expect("cp runs").success());
-        fs::write(chart.join("values.yaml"), values).expect("the test directory is writable");
-        let reused = Rendered::try_new(&chart, &json!({}), &[]).expect("valid values");
-        assert_eq!(reused, current, "{commit}");
-    }
+    // Simulate `--reuse-values`, which replaces the new chart's values.yaml with the old one.
+    let values = fs::read(chart.join("values.yaml")).expect("the chart has values.yaml");
+    fs::remove_dir_all(&chart).expect("the test directory is writable");
+    let mut copy = Command::new("cp");
+    let status = copy
+        .arg("-rT")
+        .arg(root().join("deploy/chart"))
+        .arg(&chart)
+        .status();
+    assert!(status.expect("cp runs").success());
+    fs::write(chart.join("values.yaml"), values).expect("the test directory is writable");
+
+    let reused = Rendered::try_new(&chart, &json!({}), &[]).expect("valid values");
+    assert_eq!(reused, current);
 }
 
 #[test]

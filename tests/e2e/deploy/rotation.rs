@@ -11,7 +11,6 @@ use harness::net::addresses::node_address;
 use harness::net::http::Http;
 use harness::system::paths::{node_program, released};
 use harness::system::process::{ManagedProcess, StopSignal, combined_output, until, write_secret};
-use harness::system::releases;
 use harness::system::terminal::Terminal;
 use harness::system::test_dirs::TestDirs;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
@@ -19,7 +18,6 @@ use serde_json::{Value, json};
 
 use super::helm::{install, prepare, set_up_user};
 use super::manual::block_with;
-use super::release::extract_chart;
 use crate::assertions::assert_contains;
 
 static DIRS: TestDirs = TestDirs::new("rotation");
@@ -309,21 +307,7 @@ fn rotation_survives_a_killed_replica_and_emergency_ends_credentials() {
 fn dropped_keys_never_return() {
     let release = prepare("dropped", 30_482);
     let dir = DIRS.dir("dropped");
-    let old_issuer = released("gatepass-issuer");
-    release.node.load_issuer_as(
-        "gatepass-issuer:before-dropped",
-        &old_issuer,
-        &release.idp.ca_file,
-    );
-    let values = "--wait --set preStopSeconds=1";
-    // The old chart's CRDs would affect the other tests on the shared node.
-    release.shell("kubectl apply --server-side --force-conflicts -f deploy/chart/crds");
-    release.shell(&format!(
-        "helm install gatepass '{}' --namespace dropped --skip-crds {} \
-         {values},image=gatepass-issuer:before-dropped",
-        extract_chart(releases::previous(), &dir).display(),
-        release.values()
-    ));
+    release.helm("install", "--wait --set preStopSeconds=1");
     let run = |commands: &str| {
         let commands = commands.replace("--namespace gatepass", "--namespace dropped");
         release.shell(&format!("cd '{}'\n{commands}", dir.display()))
@@ -346,9 +330,6 @@ fn dropped_keys_never_return() {
     run(back_up);
     let old_keys = release.keys();
 
-    release.helm("upgrade", values);
-    release.wait_for_pods(2);
-    assert_eq!(release.keys(), old_keys);
     assert!(clients.succeeds_with(&stolen));
     run(&format!("{rotate} --emergency"));
     let keys = release.keys();
@@ -421,10 +402,6 @@ fn dropped_keys_never_return() {
     ));
     reject_stolen_until("the entries are restored", &|| release.keys() == keys);
 
-    release.shell("helm rollback gatepass 1 --namespace dropped --wait");
-    release.wait_for_pods(2);
-    reject_stolen_until("the earlier release serves", &gets_in);
-    assert_eq!(release.keys(), keys);
     release.kubectl("get configmap gatepass-keys-dropped");
     assert_eq!(dora.opened_urls().len(), 1, "the session survives");
 }

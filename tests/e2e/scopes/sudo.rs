@@ -397,7 +397,7 @@ fn reports_missing_sudo_request_crd() {
 #[test]
 #[ignore = "release: needs an earlier release"]
 fn credentials_work_across_replica_versions() {
-    let world = World::upgraded(
+    let world = World::with_setup(
         &DIRS,
         "mixed-credentials",
         with_role(json!({"approval": null})),
@@ -442,7 +442,7 @@ fn credentials_work_across_replica_versions() {
 #[test]
 #[ignore = "release: needs an earlier release"]
 fn approval_works_across_replica_versions() {
-    let world = World::upgraded(&DIRS, "mixed", with_role(json!({})));
+    let world = World::with_setup(&DIRS, "mixed", with_role(json!({})));
     let (alice, bob) = alice_and_bob(&world);
     let old_replica = world
         .issuer

@@ -15,7 +15,7 @@ use crate::system::paths::control_plane;
 use crate::system::process::{combined_output, until};
 
 /// The webhook's message.
-pub const UNKNOWN_LEVEL: &str = "can't recognize the priority level configuration";
+const UNKNOWN_LEVEL: &str = "can't recognize the priority level configuration";
 
 /// Makes the cluster refuse a FlowSchema whose priority level does not exist.
 pub fn guard_flow_schemas(cluster: &Cluster) {

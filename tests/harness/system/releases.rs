@@ -1,13 +1,7 @@
-//! The earlier releases, from `tests/releases.txt`.
+//! The last release, from `tests/releases.txt`.
 
-/// The commits of all releases, oldest first.
-pub fn all() -> impl DoubleEndedIterator<Item = &'static str> {
-    include_str!("../../releases.txt")
-        .lines()
-        .filter(|line| !line.is_empty() && !line.starts_with('#'))
-}
-
-/// The commit of the newest release.
+/// The commit of the last release.
 pub fn previous() -> &'static str {
-    all().next_back().expect("there is a release")
+    let mut lines = include_str!("../../releases.txt").lines();
+    lines.next_back().expect("there is a release")
 }
