@@ -175,8 +175,8 @@ fn main() {
             .into(),
     )];
     let random = SystemRandom::new();
-    let revocations = RevocationCache::new(Mode::BestEffort);
-    revocations.mark_synced(NOW);
+    let (revocations, writer) = RevocationCache::new(Mode::BestEffort);
+    writer.mark_synced(NOW);
     let exchange = |cluster: &Cluster, request: &Request| {
         let raw_request = RawRequest {
             proofs: &[&request.proof],

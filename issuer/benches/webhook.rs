@@ -74,9 +74,7 @@ fn main() {
         .enable_all()
         .build()
         .expect("a runtime");
-    let (app, webhooks, client) = runtime.block_on(build_issuer(dir.path()));
-    app.revocations.update(|current_view| *current_view = view);
-    app.revocations.mark_synced(NOW);
+    let (app, webhooks, client) = runtime.block_on(build_issuer(dir.path(), view));
     let constant_router = Router::new().route(
         "/v1/authorize",
         post(async |_body: axum::body::Bytes| "hello"),
@@ -153,7 +151,10 @@ struct Client {
     request: Vec<u8>,
 }
 
-async fn build_issuer(dir: &std::path::Path) -> (App, Webhooks, Arc<Client>) {
+async fn build_issuer(
+    dir: &std::path::Path,
+    view: RevocationView,
+) -> (Arc<App>, Webhooks, Arc<Client>) {
     let path = dir.to_str().expect("a path in UTF-8");
     let arguments = ["gatepass-issuer", "init", "--dir", path];
     let Command::Init(options) = <Cli as clap::Parser>::parse_from(arguments).command else {
@@ -187,7 +188,9 @@ async fn build_issuer(dir: &std::path::Path) -> (App, Webhooks, Arc<Client>) {
         "contexts": [{"name": "c", "context": {"cluster": "c", "user": "u"}}]
     }"#;
     std::fs::write(&kubeconfig, anonymous_kubeconfig).expect("the directory is writable");
-    let revocations = Arc::new(RevocationCache::new(Mode::BestEffort));
+    let (_, cache) = RevocationCache::new(Mode::BestEffort);
+    cache.update(|current_view| *current_view = view);
+    cache.mark_synced(NOW);
     let client_config = client_config(Some(&kubeconfig))
         .await
         .expect("a kubeconfig");
@@ -195,12 +198,12 @@ async fn build_issuer(dir: &std::path::Path) -> (App, Webhooks, Arc<Client>) {
     let audit = AuditLog::start(audit_file).expect("a thread").0;
     let (app, _) = App::new(
         active_config,
-        revocations,
+        cache.into(),
         &clients,
         audit,
         Arc::new(|| NOW),
     );
-    (app, webhooks, Arc::new(client))
+    (Arc::new(app), webhooks, Arc::new(client))
 }
 
 fn tls_connector(dir: &std::path::Path) -> TlsConnector {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gatepass_core::policy::detection::{Analysis, Event, Finding};
-use gatepass_core::policy::revocation::RevocationCache;
+use gatepass_core::policy::revocation::{CacheWriter, RevocationCache};
 use gatepass_core::timestamp::Timestamp;
 use gatepass_enforcement::activity::ActivityTracker;
 use gatepass_enforcement::audit::AuditLog;
@@ -24,9 +24,7 @@ use crate::notifications::{Notifier, Outbox};
 use crate::store::Store;
 use crate::telemetry::findings::FindingReporter;
 
-/// The state that all handlers share. axum clones it several times for each request, so a clone of
-/// a field must neither allocate nor take a lock.
-#[derive(Clone)]
+/// The state that all handlers share. It can read the revocation cache, but not write it.
 pub struct App {
     pub config: SharedConfig,
     pub revocations: Arc<RevocationCache>,
@@ -51,7 +49,7 @@ impl App {
     /// Also returns the queue of notifications, which the caller must run.
     pub fn new(
         config: SharedConfig,
-        revocations: Arc<RevocationCache>,
+        cache: Arc<CacheWriter>,
         clients: &Clients,
         audit: AuditLog,
         clock: Clock,
@@ -61,7 +59,8 @@ impl App {
             audit.dropped_reads.clone(),
         ));
         let (notifier, outbox) = Notifier::new(Arc::clone(&config), Arc::clone(&metrics));
-        let store = Arc::new(Store::new(clients, &revocations, Arc::clone(&clock)));
+        let revocations = cache.as_reader();
+        let store = Arc::new(Store::new(clients, cache, Arc::clone(&clock)));
         let recorder = store
             .view
             .record_changes(audit.clone(), config.load().cluster.id.clone());
@@ -84,13 +83,10 @@ impl App {
         (app, outbox)
     }
 
-    /// Returns the services for a gateway. From now on, the status of a revocation says that this
-    /// replica enforces it.
-    pub fn for_gateway(&self) -> Services {
-        self.store.statuses.mark_enforced();
-
+    /// Returns the services for a gateway.
+    pub fn for_gateway(self: &Arc<Self>) -> Services {
         let config = Arc::clone(&self.config);
-        let app = self.clone();
+        let app = Arc::clone(self);
         Services {
             settings: Arc::new(move || config.load().gateway_settings()),
             revocations: Arc::clone(&self.revocations),

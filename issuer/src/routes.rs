@@ -47,7 +47,7 @@ use crate::app::App;
 /// Kubernetes API requests to the API server. The other routes then run on the current runtime,
 /// because they verify signatures and evaluate CEL, which would stall a
 /// [worker](gatepass_transport::workers).
-pub fn router(app: App, gateway: Option<Arc<Gateway>>) -> Router {
+pub fn router(app: Arc<App>, gateway: Option<Arc<Gateway>>) -> Router {
     let routes = Router::new()
         .route("/", get(page::landing_page))
         .route(path::CLUSTER, get(cluster::discovery))
@@ -110,14 +110,15 @@ fn respond_on(
 }
 
 /// Builds the router for API server webhooks, which have their own listener.
-pub fn webhooks_router(app: App) -> Router {
+pub fn webhooks_router(app: Arc<App>) -> Router {
     let slots = Extension(audit_webhook::BatchSlots::default());
     let routes = Router::new()
         .route(path::AUTHORIZE, post(authorize_webhook::authorize))
         .route(path::AUDIT, post(audit_webhook::receive).layer(slots));
     let not_found_detail = "unknown path: this port serves only the API server webhooks \
         /v1/authorize and /v1/audit; other clients must connect to the issuer's `listen.address`";
-    let client_check = from_fn_with_state(app.clone(), authorize_webhook::require_allowed_client);
+    let client_check =
+        from_fn_with_state(Arc::clone(&app), authorize_webhook::require_allowed_client);
     with_common_layers(
         with_fallbacks(routes, not_found_detail).layer(client_check),
         app,
@@ -125,7 +126,7 @@ pub fn webhooks_router(app: App) -> Router {
 }
 
 /// Adds error responses for unknown paths and methods.
-fn with_fallbacks(routes: Router<App>, not_found_detail: &'static str) -> Router<App> {
+fn with_fallbacks(routes: Router<Arc<App>>, not_found_detail: &'static str) -> Router<Arc<App>> {
     routes
         .fallback(async move || Problem::new(Code::NotFound, not_found_detail))
         .method_not_allowed_fallback(async || {
@@ -137,9 +138,12 @@ fn with_fallbacks(routes: Router<App>, not_found_detail: &'static str) -> Router
         })
 }
 
-fn with_common_layers(routes: Router<App>, app: App) -> Router {
+fn with_common_layers(routes: Router<Arc<App>>, app: Arc<App>) -> Router {
     routes
-        .layer(from_fn_with_state(app.clone(), problem::finish_response))
+        .layer(from_fn_with_state(
+            Arc::clone(&app),
+            problem::finish_response,
+        ))
         .with_state(app)
 }
 

@@ -11,7 +11,7 @@ mod sweep;
 
 use std::sync::Arc;
 
-use gatepass_core::policy::revocation::RevocationCache;
+use gatepass_core::policy::revocation::{CacheWriter, RevocationCache};
 use gatepass_enforcement::clock::Clock;
 use gatepass_enforcement::kubernetes::clients::Clients;
 use gatepass_enforcement::revocations::{StatusQueue, View, Writer};
@@ -31,10 +31,11 @@ pub struct Store {
 
 impl Store {
     /// Creates the store without connecting. [`Store::watch_forever`] makes the first connection
-    /// and keeps `revocations` up to date.
-    pub(crate) fn new(clients: &Clients, revocations: &Arc<RevocationCache>, clock: Clock) -> Self {
-        let view = View::new(clients, Arc::clone(revocations), Arc::clone(&clock));
-        let statuses = StatusReporter::new(clients, Arc::clone(revocations), Arc::clone(&clock));
+    /// and keeps `cache` up to date.
+    pub(crate) fn new(clients: &Clients, cache: Arc<CacheWriter>, clock: Clock) -> Self {
+        let revocations = cache.as_reader();
+        let view = View::new(clients, cache, Arc::clone(&clock));
+        let statuses = StatusReporter::new(clients, Arc::clone(&revocations), Arc::clone(&clock));
         let view = Arc::new(view);
 
         Self {
@@ -42,7 +43,7 @@ impl Store {
             view,
             statuses: Arc::new(statuses),
             clients: clients.clone(),
-            revocations: Arc::clone(revocations),
+            revocations,
             clock,
         }
     }

@@ -109,7 +109,7 @@ impl ActivityTracker {
             .iter()
             .filter(|(_, activity)| is_authorized(&activity.credential))
             .map(|(session, activity)| ActiveSession {
-                user: activity.credential.identity.username.clone(),
+                user: activity.credential.identity().username.clone(),
                 session: session.clone(),
                 by: client_description(&activity.credential),
                 since: session_start(&activity.credential).to_rfc3339(),
@@ -126,14 +126,14 @@ impl ActivityTracker {
 }
 
 fn session_start(credential: &GatewayCredential) -> Timestamp {
-    match &credential.origin {
+    match credential.origin() {
         Origin::Login(login) => login.login_time,
         Origin::Emergency(session) => session.not_before,
     }
 }
 
 fn client_description(credential: &GatewayCredential) -> String {
-    match &credential.origin {
+    match credential.origin() {
         Origin::Login(login) => match login.scope.as_ref().map(|scope| &scope.kind) {
             Some(ScopeKind::Delegation(delegation)) => {
                 format!("lent to {}", delegation::describe(delegation))

@@ -236,7 +236,7 @@ impl Gateway {
             (self.services.observer)(Observation::NewCredential(&credential, &cluster));
         }
 
-        match credential.origin {
+        match credential.origin() {
             Origin::Login(_) => {}
             Origin::Emergency(_) => {
                 let used = Observation::BreakGlassUse(&credential, &head.headers, remote);
@@ -324,7 +324,7 @@ impl Gateway {
     ) {
         if rejection.is_denial {
             self.services.activity.record_refusal(
-                &credential.identity.username,
+                &credential.identity().username,
                 remote.ip(),
                 &rejection.message,
                 (self.services.clock)(),

@@ -370,7 +370,7 @@ mod tests {
 
     #[test]
     fn exposes_series_before_first_event() {
-        let text = Metrics::default().render(&RevocationCache::new(Mode::Strict), NOW);
+        let text = Metrics::default().render(&RevocationCache::new(Mode::Strict).0, NOW);
         for line in [
             concat!(
                 r#"gatepass_build_info{version=""#,
@@ -395,7 +395,7 @@ mod tests {
 
     #[test]
     fn uses_only_types_of_the_classic_format() {
-        let text = Metrics::default().render(&RevocationCache::new(Mode::Strict), NOW);
+        let text = Metrics::default().render(&RevocationCache::new(Mode::Strict).0, NOW);
 
         let declarations = text.lines().filter(|line| line.starts_with("# TYPE"));
         let types: BTreeSet<_> = declarations
@@ -406,7 +406,7 @@ mod tests {
 
     #[test]
     fn chart_references_only_existing_metrics() {
-        let text = Metrics::default().render(&RevocationCache::new(Mode::Strict), NOW);
+        let text = Metrics::default().render(&RevocationCache::new(Mode::Strict).0, NOW);
         let metric_pattern = regex_lite::Regex::new(r#"gatepass_\w+(\{\w+="[^}]*)?"#).unwrap();
         for manifest in [
             include_str!("../../../deploy/chart/alerts.yaml"),
@@ -445,9 +445,9 @@ mod tests {
         metrics.finding_reported(Finding::UnexpectedGroup);
         metrics.audit_events(400, 1);
         metrics.gateway_response(Some(3.0));
-        let revocations = RevocationCache::new(Mode::BestEffort);
-        revocations.mark_synced(NOW.add_seconds(-7));
-        revocations.set_invalid_count(3);
+        let (revocations, writer) = RevocationCache::new(Mode::BestEffort);
+        writer.mark_synced(NOW.add_seconds(-7));
+        writer.set_invalid_count(3);
         let text = metrics.render(&revocations, NOW);
         for line in [
             r#"gatepass_certificates_total{outcome="issued"} 1"#,

@@ -30,13 +30,18 @@ pub(super) fn report_use(
         .get(USER_AGENT)
         .and_then(|value| value.to_str().ok());
     let mut event = Event::default();
-    event.user.username = credential.identity.username.as_str().into();
-    event.user.groups = credential.identity.groups.iter().map(Into::into).collect();
+    event.user.username = credential.identity().username.as_str().into();
+    event.user.groups = credential
+        .identity()
+        .groups
+        .iter()
+        .map(Into::into)
+        .collect();
     event.source_ips = vec![remote.ip().to_canonical().to_string().into()];
     event.user_agent = user_agent.unwrap_or_default().into();
 
     let analysis = Analysis {
-        credential_id: &credential.credential_id,
+        credential_id: credential.credential_id(),
         session: None,
         findings,
     };

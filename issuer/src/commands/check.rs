@@ -19,7 +19,6 @@ mod verbs;
 use std::error::Error;
 use std::fmt;
 use std::path::Path;
-use std::sync::Arc;
 
 use futures_util::future::join_all;
 use gatepass_api::{ClusterInfo, Token, path};
@@ -274,8 +273,8 @@ async fn check_store(
         Err(error) => return vec![Failed(format!("revocations: {error}"))],
     };
 
-    let revocations = Arc::new(RevocationCache::new(Mode::BestEffort));
-    let outcome = View::new(&clients, revocations, clock)
+    let (_, cache) = RevocationCache::new(Mode::BestEffort);
+    let outcome = View::new(&clients, cache.into(), clock)
         .check()
         .await
         .map(|()| "the issuer's service account can list Revocation objects");

@@ -113,7 +113,7 @@ pub(super) async fn serve(
 
 /// A replica whose listeners are bound.
 struct Replica {
-    app: App,
+    app: Arc<App>,
     targets: ReloadTargets,
     gateway: Option<Arc<Gateway>>,
     workers: Workers,
@@ -136,7 +136,7 @@ impl Replica {
 
         let kubeconfig = configuration.revocation.kubeconfig.as_ref();
         let client_config = client_config(kubeconfig.map(|file| file.path.as_path())).await?;
-        let revocations = Arc::new(RevocationCache::new(config.mode));
+        let (_, cache) = RevocationCache::new(config.mode);
         let clients = Clients::new(client_config.clone()).map_err(ConnectError::from)?;
         if let Some(ca) = config.pod_ca.take() {
             let signer = PodSigner {
@@ -152,11 +152,12 @@ impl Replica {
         let targets = ReloadTargets::new(configuration, config, jwks, Arc::clone(&clock));
         let (app, outbox) = App::new(
             Arc::clone(&targets.config),
-            revocations,
+            cache.into(),
             &clients,
             audit,
             clock,
         );
+        let app = Arc::new(app);
         if targets.startup.gateway.is_none() {
             let metrics = Arc::clone(&app.metrics);
             app.store
@@ -179,6 +180,7 @@ impl Replica {
                     max_age,
                 );
                 let gateway = Arc::new(gateway.map_err(ConnectError::from)?);
+                app.store.statuses.mark_enforced();
                 tasks.spawn(Arc::clone(&gateway).reauthorize_streams());
                 spawn_impersonation_probe(&app, &gateway, tasks);
                 let workers =
@@ -248,7 +250,7 @@ impl Replica {
         };
         spawn_auxiliary(listeners.health, None, health, health_limits);
         if let (Some(listener), Some(tls)) = (listeners.webhooks, targets.webhook_tls) {
-            let router = routes::webhooks_router(app.clone());
+            let router = routes::webhooks_router(Arc::clone(&app));
             let limits = Limits {
                 max_connections: limits.max_connections.max(MIN_WEBHOOK_CONNECTIONS),
                 role: ListenerRole::Webhooks,

@@ -33,7 +33,7 @@ impl Default for BatchSlots {
 /// `POST /v1/audit`: the API server's audit webhook (audit.k8s.io/v1 EventList). Analyzes each
 /// event as it arrives.
 pub(super) async fn receive(
-    State(app): State<App>,
+    State(app): State<Arc<App>>,
     Extension(BatchSlots(slots)): Extension<BatchSlots>,
     request: Request,
 ) -> Result<StatusCode, Problem> {

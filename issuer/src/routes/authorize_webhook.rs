@@ -1,6 +1,7 @@
 //! The authorization webhook, which denies revoked users, and the client certificate check for the
 //! webhook listener.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Json;
@@ -39,7 +40,7 @@ const MAX_LOGGED_LEN: usize = 1024;
 /// certificate is not enough, because its CA may also sign certificates for other clients. Also
 /// logs this listener's error responses, with a rate limit.
 pub(super) async fn require_allowed_client(
-    State(app): State<App>,
+    State(app): State<Arc<App>>,
     request: Request,
     next: Next,
 ) -> Response {
@@ -74,7 +75,7 @@ pub(super) async fn require_allowed_client(
 /// `POST /v1/authorize`: the API server's authorization webhook. It either denies or has no
 /// opinion.
 pub(super) async fn authorize(
-    State(app): State<App>,
+    State(app): State<Arc<App>>,
     request: Request,
 ) -> Result<Json<ReviewResponse>, Problem> {
     let outcome = decide_review(&app, request).await;

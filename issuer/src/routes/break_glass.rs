@@ -36,7 +36,7 @@ impl Recorded {
 
 /// Revocations are not checked, so that the record is also written while the API server is down.
 pub(super) async fn record_evidence(
-    State(app): State<App>,
+    State(app): State<Arc<App>>,
     Extension(recorded): Extension<Recorded>,
     Extension(connection): Extension<Connection>,
     request: Request,
@@ -54,7 +54,7 @@ pub(super) async fn record_evidence(
             )
         })?;
 
-    let id = &credential.credential_id;
+    let id = credential.credential_id();
     let evidence = cluster.verify_evidence(&credential, &context.body).map_err(|error| {
         if error == EvidenceError::NotBreakGlass {
             return Problem::new(Code::NotPermitted, error);
@@ -67,14 +67,14 @@ pub(super) async fn record_evidence(
 
     if recorded
         .unexpired(now)
-        .insert(id.clone(), evidence.not_after)
+        .insert(id.to_owned(), evidence.not_after)
         .is_some()
     {
         return Ok(StatusCode::NO_CONTENT);
     }
 
     let grant = BreakGlassGrant {
-        username: &credential.identity.username,
+        username: &credential.identity().username,
         credential_id: id,
         reason: evidence.reason.as_str(),
         holders: &evidence.holders,

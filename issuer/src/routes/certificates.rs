@@ -1,5 +1,7 @@
 //! The exchange of an ID token for a certificate: verify, decide, sign, audit.
 
+use std::sync::Arc;
+
 use axum::Json;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
@@ -23,7 +25,7 @@ use crate::store::Sighting;
 
 /// `POST /v1/certificates`.
 pub(super) async fn issue(
-    State(app): State<App>,
+    State(app): State<Arc<App>>,
     request: Request,
 ) -> Result<(StatusCode, Json<Issued>), Problem> {
     match try_issue(&app, request).await {

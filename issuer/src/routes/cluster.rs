@@ -1,3 +1,5 @@
+use std::sync::Arc;
+
 use axum::Json;
 use axum::extract::State;
 use gatepass_api::gateway::{Authentication, Discovery};
@@ -8,7 +10,7 @@ use crate::app::App;
 
 /// `GET /v1/cluster`: describes the cluster and its identity providers. A provider is listed once
 /// for each of its OIDC clients.
-pub(super) async fn discovery(State(app): State<App>) -> Json<Discovery> {
+pub(super) async fn discovery(State(app): State<Arc<App>>) -> Json<Discovery> {
     let active = app.config.load();
     let cluster = &active.cluster;
     let providers = cluster
@@ -65,7 +67,7 @@ pub(super) async fn discovery(State(app): State<App>) -> Json<Discovery> {
 
 /// `GET /v1/authority`: returns the CA certificate that `kubectl gatepass setup --ca-hash` verifies
 /// before it trusts this issuer.
-pub(super) async fn ca_certificate(State(app): State<App>) -> Result<String, Problem> {
+pub(super) async fn ca_certificate(State(app): State<Arc<App>>) -> Result<String, Problem> {
     let ca = app.config.load().cluster.issuer_ca.clone();
     ca.ok_or_else(|| {
         Problem::new(

@@ -1,5 +1,6 @@
 //! Logout, initiated by a user or by their identity provider.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Json;
@@ -35,7 +36,7 @@ pub(super) enum VerifiedLogout {
 
 /// `POST /v1/logout`: revokes the caller's session.
 pub(super) async fn log_out(
-    State(app): State<App>,
+    State(app): State<Arc<App>>,
     request: Request,
 ) -> Result<StatusCode, Problem> {
     let context = RequestContext::read(&app, request, "application/json").await?;
@@ -58,7 +59,7 @@ pub(super) async fn log_out(
 /// `POST /v1/backchannel-logout`: an identity provider reports that a user has logged out (OpenID
 /// Connect Back-Channel Logout 1.0, section 2.5 and following). The logout token's signature
 /// authenticates the request.
-pub(super) async fn log_out_subject(State(app): State<App>, request: Request) -> Response {
+pub(super) async fn log_out_subject(State(app): State<Arc<App>>, request: Request) -> Response {
     let context =
         match RequestContext::read(&app, request, "application/x-www-form-urlencoded").await {
             Ok(context) => context,
@@ -76,7 +77,7 @@ pub(super) async fn log_out_subject(State(app): State<App>, request: Request) ->
     }
 }
 
-async fn revoke_subject_sessions(app: &App, context: &RequestContext) -> Result<(), Problem> {
+async fn revoke_subject_sessions(app: &Arc<App>, context: &RequestContext) -> Result<(), Problem> {
     let mut audit_context = AuditContext::default();
     let revocation = verify_logout_token(app, context, &mut audit_context)
         .await
@@ -115,18 +116,18 @@ async fn verify_logout_token(
 /// Writes a logout's revocation and its audit record. Both continue if the client disconnects,
 /// because clients give up sooner than a write does while etcd hangs.
 pub(super) async fn complete(
-    app: &App,
+    app: &Arc<App>,
     context: &RequestContext,
     audit_context: AuditContext,
     logout: VerifiedLogout,
 ) -> Result<(), Problem> {
-    let work = write_and_record(app.clone(), context.detach(), audit_context, logout);
+    let work = write_and_record(Arc::clone(app), context.detach(), audit_context, logout);
     let result = app.logouts.run(work).await;
     result.map_err(|error| Problem::new(Code::Internal, error))?
 }
 
 async fn write_and_record(
-    app: App,
+    app: Arc<App>,
     context: RequestContext,
     audit_context: AuditContext,
     logout: VerifiedLogout,

@@ -2,6 +2,7 @@
 //! `issuer/templates`.
 
 use std::fmt;
+use std::sync::Arc;
 
 use askama::Template;
 use askama::filters::Escaper;
@@ -27,7 +28,7 @@ struct LandingPage<'a> {
 }
 
 /// `GET /`: the landing page, which explains how to connect to the cluster.
-pub(super) async fn landing_page(State(app): State<App>) -> Response {
+pub(super) async fn landing_page(State(app): State<Arc<App>>) -> Response {
     let active = app.config.load();
     let cluster = &active.cluster;
 

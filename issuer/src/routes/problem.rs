@@ -1,6 +1,8 @@
 //! Error responses. A handler returns a [`Problem`], and [`finish_response`] turns it into a
 //! problem document (RFC 9457).
 
+use std::sync::Arc;
+
 use aws_lc_rs::rand;
 use axum::body::Body;
 use axum::extract::{Request, State};
@@ -96,7 +98,7 @@ impl IntoResponse for Problem {
 /// Assigns each request an ID, renders problem documents and notice pages, and sets the headers
 /// common to all responses.
 pub(super) async fn finish_response(
-    State(app): State<App>,
+    State(app): State<Arc<App>>,
     mut request: Request,
     next: Next,
 ) -> Response {

@@ -23,7 +23,7 @@ const MEDIA_TYPE: &str = "application/json";
 
 /// `POST /v1/renewals`.
 pub(super) async fn renew_everywhere(
-    State(app): State<App>,
+    State(app): State<Arc<App>>,
     Extension(gateway): Extension<Arc<Gateway>>,
     request: Request,
 ) -> Result<Json<RenewalResponse>, Problem> {
@@ -58,7 +58,7 @@ pub(super) async fn renew_everywhere(
 /// `POST /v1/renewals/here`: returns this replica's ID and the number of its requests that the
 /// renewal keeps open.
 pub(super) async fn renew_locally(
-    State(app): State<App>,
+    State(app): State<Arc<App>>,
     Extension(gateway): Extension<Arc<Gateway>>,
     request: Request,
 ) -> Result<Json<(u64, usize)>, Problem> {

@@ -40,7 +40,7 @@ pub(super) static REPLICA_ID: LazyLock<u64> = LazyLock::new(|| HasherRng::new().
 /// `GET /v1/people/here`: returns this replica's ID, active sessions and recent refusals to another
 /// replica.
 pub(super) async fn local_activity(
-    State(app): State<App>,
+    State(app): State<Arc<App>>,
     Extension(gateway): Extension<Arc<Gateway>>,
     headers: HeaderMap,
 ) -> Result<Json<(u64, Activity)>, Problem> {

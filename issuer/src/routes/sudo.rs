@@ -75,14 +75,14 @@ impl Deadline {
 
 /// Performs sudo actions for an authenticated requester or approver.
 pub(super) struct SudoHandler<'a> {
-    pub(super) app: &'a App,
+    pub(super) app: &'a Arc<App>,
     pub(super) context: &'a RequestContext,
     pub(super) participant: Participant<'a>,
 }
 
 /// `POST /v1/sudo`: creates, approves, denies or lists role requests.
 pub(super) async fn handle(
-    State(app): State<App>,
+    State(app): State<Arc<App>>,
     request: extract::Request,
 ) -> Result<Response, Problem> {
     let context = RequestContext::read(&app, request, "application/json").await?;
@@ -95,7 +95,7 @@ pub(super) async fn handle(
 /// returns its current state. The caller authenticates with the ticket that it received when it
 /// made the request. Only refusals are audited.
 pub(super) async fn wait(
-    State(app): State<App>,
+    State(app): State<Arc<App>>,
     request: extract::Request,
 ) -> Result<Json<SudoRequest>, Problem> {
     let context = RequestContext::read(&app, request, "application/json").await?;
@@ -135,7 +135,7 @@ pub(super) async fn wait(
 }
 
 async fn perform_action(
-    app: &App,
+    app: &Arc<App>,
     context: &RequestContext,
     audit_context: &mut AuditContext,
 ) -> Result<Response, Refusal> {
@@ -291,7 +291,7 @@ impl<'a> SudoHandler<'a> {
         new: RoleRequest,
         api_request: &SudoRequest,
     ) -> Result<WriteOutcome, Refusal> {
-        let app = self.app.clone();
+        let app = Arc::clone(self.app);
         let cluster = Arc::clone(&self.context.config.cluster);
         let api_request = api_request.clone();
         let task = tokio::spawn(async move {

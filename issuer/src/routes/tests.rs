@@ -28,7 +28,7 @@ use fakes::{ClientSession, CsrKey, Idp};
 use gatepass_algorithm::KeyAlgorithm;
 use gatepass_api::revocation::Revocation;
 use gatepass_core::policy::key_rotation::{self, Keys, Rotation, VerifyingKeys};
-use gatepass_core::policy::revocation::RevocationCache;
+use gatepass_core::policy::revocation::{CacheWriter, Mode, RevocationCache};
 use gatepass_core::timestamp::Timestamp;
 use gatepass_core::token::id_token::KeySet;
 use gatepass_enforcement::audit::AuditLog;
@@ -58,7 +58,8 @@ static CSR: LazyLock<String> = LazyLock::new(|| fakes::csr(CsrKey::P256));
 
 /// An issuer as `init` configures it, with the changes a test makes to `issuer.yaml`.
 pub(crate) struct TestIssuer {
-    pub(crate) app: App,
+    pub(crate) app: Arc<App>,
+    pub(crate) cache: Arc<CacheWriter>,
     pub(super) audit_sink: MemorySink,
     pub(crate) clock: Arc<AtomicI64>,
     pub(super) ca_pem: String,
@@ -116,12 +117,12 @@ impl TestIssuer {
             Some(KeySet::parse(idp.jwks().to_string().as_bytes()).unwrap())
         });
         let cluster_id = config.cluster.id.clone();
-        let revocations = Arc::new(RevocationCache::new(config.mode));
+        let cache = Arc::new(RevocationCache::new(config.mode).1);
         let active = ActiveConfig {
             webhook_clients: ["kube-apiserver".to_owned()].into(),
             ..ActiveConfig::new(config, Arc::new(keys))
         };
-        revocations.mark_synced(NOW);
+        cache.mark_synced(NOW);
         let clock = Arc::new(AtomicI64::new(NOW.to_unix()));
         let now = Arc::clone(&clock);
         let clock_fn: Clock = Arc::new(move || Timestamp::from_unix(now.load(Ordering::Relaxed)));
@@ -129,11 +130,13 @@ impl TestIssuer {
         let clients = api_server.clients(&clock_fn);
         let shared_config = Arc::new(ArcSwap::from_pointee(active));
         let audit = AuditLog::start(audit_sink.clone()).unwrap().0;
-        let (mut app, outbox) = App::new(shared_config, revocations, &clients, audit, clock_fn);
+        let (mut app, outbox) =
+            App::new(shared_config, Arc::clone(&cache), &clients, audit, clock_fn);
         app.body_timeout = Duration::from_secs(1);
         let ca_pem = std::fs::read_to_string(dir.path().join("ca.crt")).unwrap();
         Self {
-            app,
+            app: Arc::new(app),
+            cache,
             audit_sink,
             clock,
             ca_pem,
@@ -142,6 +145,23 @@ impl TestIssuer {
             cluster_id,
             dir,
         }
+    }
+
+    /// Replaces the replica with one that has not read the revocations yet.
+    pub(super) fn restart(&mut self) {
+        self.restart_with_clock(Arc::clone(&self.app.clock));
+    }
+
+    pub(super) fn restart_with_clock(&mut self, clock: Clock) {
+        self.cache = Arc::new(RevocationCache::new(Mode::BestEffort).1);
+        let (app, outbox) = App::new(
+            Arc::clone(&self.app.config),
+            Arc::clone(&self.cache),
+            &self.api_server.clients(&self.app.clock),
+            self.app.audit.clone(),
+            clock,
+        );
+        (self.app, self.outbox) = (Arc::new(app), outbox);
     }
 
     /// Activates the cluster settings of a modified `issuer.yaml`. Each call starts from the

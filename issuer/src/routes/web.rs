@@ -18,6 +18,8 @@ mod callback;
 mod dashboard;
 mod login;
 
+use std::sync::Arc;
+
 use axum::Router;
 use axum::response::Redirect;
 use axum::routing::{any, get, post};
@@ -28,7 +30,7 @@ use crate::app::App;
 
 /// Returns the browser routes, and the route that replicas use to query each other. They require
 /// the gateway as a request extension.
-pub(super) fn routes() -> Router<App> {
+pub(super) fn routes() -> Router<Arc<App>> {
     Router::new()
         .route("/ui", get(async || Redirect::to("/ui/")))
         .route("/ui/", get(dashboard::file_or_page))

@@ -131,8 +131,8 @@ impl StatusReporter {
     /// Remembers a credential that was presented to the gateway, and its user. Another replica may
     /// have issued it, or this one before a restart.
     pub(crate) fn record_credential(&self, credential: &GatewayCredential, cluster: &Cluster) {
-        let is_new = self.seen().add_id(&credential.credential_id);
-        let login = match &credential.origin {
+        let is_new = self.seen().add_id(credential.credential_id());
+        let login = match credential.origin() {
             Origin::Login(login) => login,
             // Revoking a name has no effect on break-glass.
             Origin::Emergency(_) => return,
@@ -140,9 +140,9 @@ impl StatusReporter {
 
         let sighting = Sighting {
             provider: &login.provider,
-            username: &credential.identity.username,
-            uid: &credential.identity.uid,
-            groups: &credential.identity.groups,
+            username: &credential.identity().username,
+            uid: &credential.identity().uid,
+            groups: &credential.identity().groups,
             is_workload: login.is_workload,
             session: &login.session,
             login_time: login.login_time,

@@ -32,7 +32,7 @@ impl Fixture {
 
     fn with_clients(change: impl FnOnce(&FakeApiServer, &mut Clients)) -> Self {
         let api_server = FakeApiServer::default();
-        let revocations = Arc::new(RevocationCache::new(Mode::BestEffort));
+        let (_, cache) = RevocationCache::new(Mode::BestEffort);
         let time = Arc::new(AtomicI64::new(NOW.to_unix()));
         let now = Arc::clone(&time);
         let clock: Clock = Arc::new(move || Timestamp::from_unix(now.load(Ordering::SeqCst)));
@@ -41,7 +41,7 @@ impl Fixture {
         change(&api_server, &mut clients);
         Self {
             api_server,
-            store: Arc::new(Store::new(&clients, &revocations, clock)),
+            store: Arc::new(Store::new(&clients, cache.into(), clock)),
             time,
         }
     }

@@ -1,6 +1,6 @@
 //! The cluster that all targets share. Alice is logged in, and Mallory is revoked.
 
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use fakes::{ClientSession, CsrKey, Idp};
@@ -30,7 +30,7 @@ pub(crate) struct Fixture {
     pub(crate) ca_key: KeyPair,
     pub(crate) idp: Idp,
     pub(crate) keys: KeySets,
-    pub(crate) revocations: RevocationCache,
+    pub(crate) revocations: Arc<RevocationCache>,
     pub(crate) session: ClientSession,
     /// Alice's ID token.
     pub(crate) token: String,
@@ -62,17 +62,17 @@ impl Fixture {
         );
         let ca_key = CsrKey::P256.generate();
         let keys = KeySet::parse(idp.jwks().to_string().as_bytes()).expect("a valid JWKS");
-        let revocations = RevocationCache::new(Mode::Strict);
+        let (revocations, writer) = RevocationCache::new(Mode::Strict);
         let spec =
             serde_json::from_value(json!({"target": {"user": "mallory"}, "blockIssuance": true}));
         let spec = spec.expect("a revocation");
-        revocations.update(|view| {
+        writer.update(|view| {
             view.insert(
                 "mallory",
                 &ValidRevocation::new(&spec, Some(NOW)).expect("the revocation is valid"),
             )
         });
-        revocations.mark_synced(NOW);
+        writer.mark_synced(NOW);
         Self {
             cluster: cluster(&ca_key),
             token: idp.sign("ES256", &claims(&session.nonce())),

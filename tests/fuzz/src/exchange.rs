@@ -77,7 +77,8 @@ pub(crate) const TOKENS: Target = Target {
                 .cluster
                 .issue_token(&approved, &CredentialIds::new(b"")),
         );
-        let identity = gateway_credential.expect("a genuine token").identity;
+        let credential = gateway_credential.expect("a genuine token");
+        let identity = credential.identity();
         assert!(identity.username == user && identity.groups == groups);
     },
 };

@@ -20,7 +20,8 @@ Counters start at 0 for each listed label value. Labels never contain usernames 
 
 #[test]
 fn metrics_page_is_current() {
-    let text = Metrics::default().render(&RevocationCache::new(Mode::Strict), Timestamp::default());
+    let text =
+        Metrics::default().render(&RevocationCache::new(Mode::Strict).0, Timestamp::default());
     let mut rows: Vec<_> = text.split("# HELP ").skip(1).map(row).collect();
     rows.sort();
     let page = INTRODUCTION.to_owned() + &table(["Metric", "Type", "Description"], rows);

@@ -39,11 +39,10 @@ use crate::token::marker::MacDomain;
 /// [`Cluster::authenticate_certificate`] create one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GatewayCredential {
-    pub identity: Identity,
-    pub proof: ProofKind,
-    pub origin: Origin,
-    /// The credential ID of the certificate. The tokens that were issued with it share this ID.
-    pub credential_id: String,
+    identity: Identity,
+    proof: ProofKind,
+    origin: Origin,
+    credential_id: String,
     /// See [`CredentialIds`]. For break-glass, it is the hash of the certificate's bytes.
     alternate_id: Option<String>,
     /// The [`key_id`](gatepass_algorithm::key_id) of the certificate's key.
@@ -316,6 +315,23 @@ impl GatewayCredential {
         }
 
         Ok(())
+    }
+
+    pub fn identity(&self) -> &Identity {
+        &self.identity
+    }
+
+    pub fn proof(&self) -> ProofKind {
+        self.proof
+    }
+
+    pub fn origin(&self) -> &Origin {
+        &self.origin
+    }
+
+    /// The credential ID of the certificate. The tokens that were issued with it share this ID.
+    pub fn credential_id(&self) -> &str {
+        &self.credential_id
     }
 
     pub fn login(&self) -> Option<&Login> {

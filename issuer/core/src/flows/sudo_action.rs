@@ -102,9 +102,9 @@ impl Cluster {
 
         let user = UserSession {
             provider: Some(login.provider.clone()),
-            user: credential.identity.username.clone(),
-            uid: credential.identity.uid.clone(),
-            groups: credential.identity.groups.clone(),
+            user: credential.identity().username.clone(),
+            uid: credential.identity().uid.clone(),
+            groups: credential.identity().groups.clone(),
             session: login.session.clone(),
             login_time: login.login_time,
         };

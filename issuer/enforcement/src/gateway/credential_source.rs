@@ -79,7 +79,7 @@ fn from_cookie(
     let token = cookie::token(headers)?;
     let credential = verify(connection, cluster, Some(&token)).ok()?;
 
-    let is_for_browser = credential.proof == ProofKind::Cookie;
+    let is_for_browser = credential.proof() == ProofKind::Cookie;
     is_for_browser.then_some(credential)
 }
 

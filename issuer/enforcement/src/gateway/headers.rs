@@ -177,14 +177,18 @@ pub(super) fn filter_response(headers: &mut HeaderMap) {
 }
 
 pub(super) fn for_user(credential: &GatewayCredential) -> Result<HeaderMap, Rejection> {
-    let login = match &credential.origin {
+    let login = match credential.origin() {
         Origin::Login(login) => login,
         Origin::Emergency(_) => return for_break_glass(credential),
     };
 
-    let user = &credential.identity;
+    let user = credential.identity();
     let mut headers = identity_headers(&user.username, &user.uid, &user.groups)?;
-    add_extra(&mut headers, EXTRA_CREDENTIAL_ID, &credential.credential_id)?;
+    add_extra(
+        &mut headers,
+        EXTRA_CREDENTIAL_ID,
+        credential.credential_id(),
+    )?;
     add_extra(&mut headers, EXTRA_SESSION, &login.marker)?;
 
     if let Some(delegation) = credential.delegation() {
@@ -212,9 +216,13 @@ pub(super) fn for_user(credential: &GatewayCredential) -> Result<HeaderMap, Reje
 /// for `--as`.
 fn for_break_glass(credential: &GatewayCredential) -> Result<HeaderMap, Rejection> {
     let mut headers = HeaderMap::new();
-    headers.insert(USER, attribute_value(&credential.identity.username)?);
+    headers.insert(USER, attribute_value(&credential.identity().username)?);
     headers.insert(GROUP, HeaderValue::from_static(BREAK_GLASS_GROUP));
-    add_extra(&mut headers, EXTRA_CREDENTIAL_ID, &credential.credential_id)?;
+    add_extra(
+        &mut headers,
+        EXTRA_CREDENTIAL_ID,
+        credential.credential_id(),
+    )?;
     Ok(headers)
 }
 
@@ -231,11 +239,15 @@ pub(super) fn for_impersonation(
     groups.retain(|group| group != "system:authenticated");
 
     let mut headers = identity_headers(user, uid, &groups)?;
-    add_extra(&mut headers, EXTRA_CREDENTIAL_ID, &credential.credential_id)?;
+    add_extra(
+        &mut headers,
+        EXTRA_CREDENTIAL_ID,
+        credential.credential_id(),
+    )?;
     add_extra(
         &mut headers,
         EXTRA_IMPERSONATOR,
-        &credential.identity.username,
+        &credential.identity().username,
     )?;
     if let Some(elevation) = credential.elevation() {
         add_sudo_extra(&mut headers, elevation)?;
@@ -256,7 +268,7 @@ pub(super) fn add_sudo_hint(
     roles: &Roles,
 ) {
     let roles: Vec<_> = roles
-        .available_to(&credential.identity.groups)
+        .available_to(&credential.identity().groups)
         .map(|role| &*role.name)
         .collect();
     let may_request = credential

@@ -136,7 +136,7 @@ impl Impersonation {
 
         if let Some(specs) = self.constrained_review_specs(request_info)
             && first_denied(specs).await?.is_none()
-            && honors_constrained_verbs(api_server, &credential.identity.username).await?
+            && honors_constrained_verbs(api_server, &credential.identity().username).await?
         {
             return Ok(());
         }
@@ -150,7 +150,7 @@ impl Impersonation {
             "{resource} \"{}\" is forbidden: User \"{}\" cannot impersonate resource \
              \"{resource}\" in API group \"{}\"",
             attribute("name"),
-            credential.identity.username,
+            credential.identity().username,
             attribute("group"),
             resource = attribute("resource"),
         )))

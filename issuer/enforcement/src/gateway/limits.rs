@@ -21,7 +21,7 @@ pub(super) fn report(services: &Services, credential: &GatewayCredential, reject
         return;
     }
 
-    let user = &credential.identity.username;
+    let user = &credential.identity().username;
     match limit {
         GatewayLimit::Connections => tracing::warn!(
             user,

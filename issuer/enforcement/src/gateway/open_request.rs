@@ -109,7 +109,7 @@ impl OpenRequest {
             headers,
         };
 
-        match attempt.credential.origin {
+        match attempt.credential.origin() {
             Origin::Login(_) => self.gateway.refusals.record(&attempt, &rejection),
             Origin::Emergency(_) => {}
         }
@@ -148,7 +148,7 @@ impl OpenRequest {
 
     pub(super) fn for_log(&self) -> SentRequest<'_> {
         SentRequest {
-            user: &self.registration.credential.identity.username,
+            user: &self.registration.credential.identity().username,
             path: &self.path,
             audit_id: (!self.audit_id.is_empty()).then_some(&self.audit_id),
         }
@@ -172,7 +172,7 @@ impl OpenRequest {
         }
 
         if response.extensions().get::<Repeated>().is_some() {
-            let user = &self.registration.credential.identity.username;
+            let user = &self.registration.credential.identity().username;
             let (audit_id, path) = (&self.audit_id, &self.path);
             tracing::warn!(user, audit_id, path, "a read was sent twice");
         }
@@ -224,18 +224,18 @@ impl OpenRequest {
 
     fn describe(&self) -> GatewayRequest<'_> {
         let credential = &self.registration.credential;
-        let (auth_method, bound) = match &credential.origin {
-            Origin::Login(login) => (AuthMethod::Login(credential.proof), login.bound),
+        let (auth_method, bound) = match credential.origin() {
+            Origin::Login(login) => (AuthMethod::Login(credential.proof()), login.bound),
             Origin::Emergency(_) => (AuthMethod::BreakGlass, true),
         };
 
         GatewayRequest {
-            username: &credential.identity.username,
+            username: &credential.identity().username,
             acting_as: self.acting_as.as_deref(),
             lent_to: credential.delegation().map(|delegation| &*delegation.by),
             sudo: credential.elevation(),
             session: credential.session_id(),
-            credential_id: &credential.credential_id,
+            credential_id: credential.credential_id(),
             bound,
             auth_method,
             method: self.method.as_str(),
@@ -325,7 +325,7 @@ impl Drop for OpenRequest {
         }
 
         let credential = &self.registration.credential;
-        let is_audited = match credential.origin {
+        let is_audited = match credential.origin() {
             // Under sudo, all reads are audited, so that the use of a role can be reviewed.
             Origin::Login(_) => {
                 self.is_forwarded

@@ -142,11 +142,11 @@ impl RecordedSession {
         // Otherwise a user could open enough shells to avoid being recorded. Check them before the
         // protocol, so that kubectl's retry with SPDY fails with the same error.
         let credential = caller.credential;
-        let reservation = match credential.origin {
+        let reservation = match credential.origin() {
             Origin::Login(_) => Some(
                 gateway
                     .recording_budget
-                    .reserve(&credential.identity.username),
+                    .reserve(&credential.identity().username),
             ),
             Origin::Emergency(_) => None,
         };
@@ -272,7 +272,7 @@ fn shell_metadata(caller: &Caller<'_>, shell: &Shell) -> Metadata {
     let credential = caller.credential;
     Metadata {
         remote: caller.remote.to_string(),
-        username: credential.identity.username.clone(),
+        username: credential.identity().username.clone(),
         acting_as: caller.acting_as.map(str::to_owned),
         sudo: credential.elevation().map(|elevation| Sudo {
             role: elevation.role.clone(),
@@ -280,12 +280,12 @@ fn shell_metadata(caller: &Caller<'_>, shell: &Shell) -> Metadata {
             request: elevation.request.clone(),
             approved_by: elevation.approved_by.clone(),
         }),
-        break_glass: match credential.origin {
+        break_glass: match credential.origin() {
             Origin::Login(_) => false,
             Origin::Emergency(_) => true,
         },
         session: credential.session_id().to_owned(),
-        credential_id: credential.credential_id.clone(),
+        credential_id: credential.credential_id().to_owned(),
         namespace: shell.pod.namespace.clone(),
         pod: shell.pod.name.clone(),
         container: shell.container.clone(),

@@ -98,7 +98,7 @@ impl RefusalLog {
             left_out: 0,
         };
 
-        let username = &attempt.credential.identity.username;
+        let username = &attempt.credential.identity().username;
         let is_within_limits = lock(&self.limits).allow(username, refusal.time);
         if is_within_limits && self.try_write(&refusal) {
             return;
@@ -120,12 +120,12 @@ impl RefusalLog {
     fn try_write(&self, refusal: &Refusal) -> bool {
         let credential = &refusal.credential;
         let refused = RefusedRequest {
-            username: &credential.identity.username,
+            username: &credential.identity().username,
             acting_as: refusal.acting_as.as_deref(),
             lent_to: credential.delegation().map(|delegation| &*delegation.by),
             sudo: credential.elevation(),
             session: credential.session_id(),
-            credential_id: &credential.credential_id,
+            credential_id: credential.credential_id(),
             method: &refusal.method,
             path: &refusal.path,
             status: refusal.status,

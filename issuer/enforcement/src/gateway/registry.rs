@@ -300,14 +300,14 @@ impl Registry {
 
     /// A user is the same across logins. Each break-glass certificate counts as a separate user.
     fn user(&self, credential: &GatewayCredential) -> Arc<User> {
-        let id = match &credential.origin {
+        let id = match credential.origin() {
             Origin::Login(login) => &login.subject_id,
-            Origin::Emergency(_) => &credential.credential_id,
+            Origin::Emergency(_) => credential.credential_id(),
         };
         let mut users = lock(&self.users);
         match users.get(id) {
             Some(user) => Arc::clone(user),
-            None => Arc::clone(users.entry(id.clone()).or_default()),
+            None => Arc::clone(users.entry(id.to_owned()).or_default()),
         }
     }
 
@@ -326,7 +326,8 @@ impl RequestGroup {
     /// Compares the ID first only to save time. It does not identify a credential: a certificate
     /// and its tokens share one ID, and an attacker with a stolen key can copy any ID into a token.
     fn has_credential(&self, credential: &Arc<GatewayCredential>) -> bool {
-        self.credential.credential_id == credential.credential_id && self.credential == *credential
+        self.credential.credential_id() == credential.credential_id()
+            && self.credential == *credential
     }
 
     fn close(&self, denied: &AccessDenied) {
@@ -472,7 +473,7 @@ impl Registration {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::gateway::tests::{NOW, alice};
+    use crate::gateway::tests::{ALICE, NOW, alice, credential};
 
     fn add(
         registry: &Registry,
@@ -489,15 +490,13 @@ mod tests {
     #[tokio::test]
     async fn reauthorizes_each_credential_once() {
         let registry = Registry::new(Some(Duration::from_secs(60)));
-        let mut credential = alice();
-        let pending_denials = ["a", "b", "a", "b"].map(|id| {
-            credential.credential_id = id.into();
-            add(&registry, &credential).unwrap().1
-        });
+        let [a, b] = ["a", "b"].map(|id| credential(ALICE, &[], id));
+        let pending_denials =
+            [&a, &b, &a, &b].map(|credential| add(&registry, credential).unwrap().1);
         let checked_ids = Mutex::new(Vec::new());
         registry.reauthorize(NOW.add_seconds(59), |credential| {
-            lock(&checked_ids).push(credential.credential_id.clone());
-            (credential.credential_id == "a")
+            lock(&checked_ids).push(credential.credential_id().to_owned());
+            (credential.credential_id() == "a")
                 .then_some(())
                 .ok_or(AccessDenied::SessionExpired)
         });
@@ -526,10 +525,10 @@ mod tests {
     #[tokio::test]
     async fn identity_headers_follow_the_credential() {
         let registry = Registry::new(None);
-        let mut credential = alice();
-        for group in ["admins", "admins", "dev", "admins"] {
-            credential.identity.groups = vec![group.into()];
-            let (registration, _) = add(&registry, &credential).unwrap();
+        let [admins, dev] = ["admins", "dev"].map(|group| credential(ALICE, &[group], ""));
+        for credential in [&admins, &admins, &dev, &admins] {
+            let group = &credential.identity().groups[0];
+            let (registration, _) = add(&registry, credential).unwrap();
             assert_eq!(
                 registration.identity_headers().unwrap()[headers::GROUP],
                 group
@@ -552,10 +551,7 @@ mod tests {
     async fn limits_open_connections_per_user() {
         let registry = Registry::new(None);
         let alice = alice();
-        let mut bob = alice.clone();
-        if let Origin::Login(login) = &mut bob.origin {
-            login.subject_id = "bob".into();
-        }
+        let bob = credential(&"b".repeat(26), &[], "");
         let connections: Vec<_> = (0..1000)
             .map(|_| registry.count_connection(&alice).unwrap())
             .collect();

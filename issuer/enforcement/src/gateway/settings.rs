@@ -36,7 +36,7 @@ impl Recording {
         namespace: Option<&str>,
     ) -> bool {
         self.only.as_ref().is_none_or(|only| {
-            let is_selected = match credential.origin {
+            let is_selected = match credential.origin() {
                 Origin::Login(_) => only.sudo && credential.elevation().is_some(),
                 Origin::Emergency(_) => only.break_glass,
             };
@@ -49,7 +49,7 @@ impl Recording {
     /// Returns the failure policy for this credential's shells. Break-glass always gets
     /// `BestEffort`, because the outage that it is used for may also affect the storage.
     pub(super) fn mode(&self, credential: &GatewayCredential) -> RecordingMode {
-        match credential.origin {
+        match credential.origin() {
             Origin::Login(_) => self.mode,
             Origin::Emergency(_) => RecordingMode::BestEffort,
         }

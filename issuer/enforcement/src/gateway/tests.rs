@@ -55,7 +55,7 @@ pub(super) fn services() -> Services {
             cluster: Arc::clone(&cluster),
             recording: None,
         }),
-        revocations: Arc::new(RevocationCache::new(Mode::BestEffort)),
+        revocations: RevocationCache::new(Mode::BestEffort).0,
         audit: AuditLog::start(tempfile::tempfile().unwrap()).unwrap().0,
         metrics: Arc::default(),
         activity: Arc::default(),
@@ -64,19 +64,26 @@ pub(super) fn services() -> Services {
     }
 }
 
-/// Verifies a gateway token of alice, in the oldest format. Each call uses a new marker key.
+/// The subject ID of alice.
+pub(super) const ALICE: &str = "wgpt3ylysjjcwdof44ls52t7nq";
+
 pub(super) fn alice() -> GatewayCredential {
+    credential(ALICE, &[], "")
+}
+
+/// Verifies a gateway token with the username `alice`. Each call uses a new marker key.
+pub(super) fn credential(subject_id: &str, groups: &[&str], id: &str) -> GatewayCredential {
     let cluster = cluster();
-    let session = "wgpt3ylysjjcwdof44ls52t7nq-nhrfgzxfee7glty55p4hlz7qhi";
+    let session = &format!("{subject_id}-nhrfgzxfee7glty55p4hlz7qhi");
     let marker =
         (cluster.hmac_keys).create(&cluster.id, "alice", [], session, NOW, NOW.add_seconds(600));
     let claims = json!({
         "provider": "https://idp.test",
         "username": "alice",
         "uid": "",
-        "groups": [],
+        "groups": groups,
         "marker": marker,
-        "credentialId": "",
+        "credentialId": id,
         "bound": true,
         "key": "",
     });

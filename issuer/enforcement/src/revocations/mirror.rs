@@ -4,7 +4,7 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex};
 
-use gatepass_core::policy::revocation::{RevocationCache, RevocationView};
+use gatepass_core::policy::revocation::{CacheWriter, RevocationView};
 use gatepass_transport::sync::lock;
 
 use super::change_log::{self, ChangeLog};
@@ -15,7 +15,7 @@ use crate::kubernetes::resource::parse_version;
 
 /// The only writer of the revocation cache.
 pub(super) struct Mirror {
-    revocations: Arc<RevocationCache>,
+    cache: Arc<CacheWriter>,
     clock: Clock,
     state: Mutex<State>,
     pub(super) change_log: ChangeLog,
@@ -49,9 +49,9 @@ impl Snapshot {
 }
 
 impl Mirror {
-    pub(super) fn new(revocations: Arc<RevocationCache>, clock: Clock) -> Self {
+    pub(super) fn new(cache: Arc<CacheWriter>, clock: Clock) -> Self {
         Self {
-            revocations,
+            cache,
             change_log: ChangeLog::new(Arc::clone(&clock)),
             clock,
             state: Mutex::default(),
@@ -109,7 +109,7 @@ impl Mirror {
             // Swap instead of assigning, so that the old contents are dropped after the locks are
             // released.
             std::mem::swap(&mut state.invalid_names, &mut snapshot.invalid_names);
-            self.revocations
+            self.cache
                 .update(|view| std::mem::swap(view, &mut snapshot.view));
             self.change_log.list_installed(snapshot.for_change_log);
             true
@@ -131,7 +131,7 @@ impl Mirror {
 
             state.advance_to(version);
             let newer_write = state.own_writes.get(&revocation.name);
-            self.revocations.update(|view| {
+            self.cache.update(|view| {
                 if is_deleted {
                     remove(revocation, view);
                     state.invalid_names.remove(&revocation.name);
@@ -170,11 +170,15 @@ impl Mirror {
                 return;
             }
 
-            self.revocations
+            self.cache
                 .update(|view| apply(&revocation, view, &mut state.invalid_names));
             self.change_log.object_applied(&revocation);
             state.own_writes.insert(revocation.name.clone(), revocation);
         });
+    }
+
+    pub(super) fn mark_disconnected(&self, reason: &'static str) {
+        self.cache.mark_disconnected(reason);
     }
 
     /// Publishes a confirmation only after the change that has earned it is in the view.
@@ -182,10 +186,9 @@ impl Mirror {
         let mut state = lock(&self.state);
         let result = change(&mut state);
 
-        self.revocations
-            .set_invalid_count(state.invalid_names.len());
+        self.cache.set_invalid_count(state.invalid_names.len());
         if let Some(time) = state.progress.take_confirmation() {
-            self.revocations.mark_synced(time);
+            self.cache.mark_synced(time);
         }
         result
     }
@@ -224,15 +227,15 @@ fn remove(revocation: &RevocationObject, view: &mut RevocationView) {
 
 #[cfg(test)]
 mod tests {
-    use gatepass_core::policy::revocation::Mode;
+    use gatepass_core::policy::revocation::{Mode, RevocationCache};
     use gatepass_core::timestamp::Timestamp;
     use serde_json::json;
 
     use super::*;
 
     fn mirror() -> Mirror {
-        let revocations = Arc::new(RevocationCache::new(Mode::BestEffort));
-        Mirror::new(revocations, Arc::new(Timestamp::default))
+        let (_, cache) = RevocationCache::new(Mode::BestEffort);
+        Mirror::new(cache.into(), Arc::new(Timestamp::default))
     }
 
     /// Bob's revocation, which is a block unless its version is 1.
@@ -250,7 +253,7 @@ mod tests {
 
     fn blocks_bob(mirror: &Mirror) -> bool {
         let count = |view: &RevocationView| view.blocks_of("bob", Timestamp::default()).count();
-        mirror.revocations.inspect(count) == 1
+        mirror.cache.as_reader().inspect(count) == 1
     }
 
     #[test]

@@ -68,14 +68,14 @@ impl Fixture {
 
     fn with_clients(change: impl FnOnce(&FakeApiServer, &mut Clients)) -> Self {
         let api_server = FakeApiServer::default();
-        let revocations = Arc::new(RevocationCache::new(Mode::BestEffort));
+        let (revocations, cache) = RevocationCache::new(Mode::BestEffort);
         let time = Arc::new(AtomicI64::new(NOW.to_unix()));
         let now = Arc::clone(&time);
         let clock: Clock = Arc::new(move || Timestamp::from_unix(now.load(Ordering::SeqCst)));
 
         let mut clients = api_server.clients(&clock);
         change(&api_server, &mut clients);
-        let view = Arc::new(View::new(&clients, Arc::clone(&revocations), clock));
+        let view = Arc::new(View::new(&clients, cache.into(), clock));
         Self {
             api_server,
             writer: Writer::new(Arc::clone(&view)),

@@ -5,7 +5,7 @@ mod watch;
 
 use std::sync::Arc;
 
-use gatepass_core::policy::revocation::RevocationCache;
+use gatepass_core::policy::revocation::{CacheWriter, RevocationCache};
 use kube::api::ListParams;
 use slow_checks::SlowChecks;
 #[cfg(test)]
@@ -29,11 +29,11 @@ pub struct View {
 }
 
 impl View {
-    pub fn new(clients: &Clients, revocations: Arc<RevocationCache>, clock: Clock) -> Self {
+    pub fn new(clients: &Clients, cache: Arc<CacheWriter>, clock: Clock) -> Self {
         Self {
             clients: clients.clone(),
-            mirror: Mirror::new(Arc::clone(&revocations), clock),
-            revocations,
+            revocations: cache.as_reader(),
+            mirror: Mirror::new(cache, clock),
             slow_checks: SlowChecks::default(),
         }
     }

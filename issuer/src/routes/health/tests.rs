@@ -3,6 +3,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::Request;
+use gatepass_core::policy::revocation::CacheWriter;
 use gatepass_core::timestamp::Timestamp;
 use http_body_util::BodyExt as _;
 use serde_json::{Value, json};
@@ -15,6 +16,7 @@ use crate::oidc::jwks::JwksSources;
 
 struct Replica {
     health: Health,
+    cache: CacheWriter,
     clock: Arc<AtomicI64>,
     _issuer: TestIssuer,
 }
@@ -26,6 +28,7 @@ fn start_replica(mode: Mode) -> Replica {
     let now = Arc::clone(&clock);
     let readiness = Readiness::default();
     readiness.set(true);
+    let (revocations, cache) = RevocationCache::new(mode);
     let health = Health {
         config: Arc::clone(&issuer.app.config),
         readiness,
@@ -34,7 +37,7 @@ fn start_replica(mode: Mode) -> Replica {
             refused: false,
             needs_restart: Vec::new(),
         })),
-        revocations: Arc::new(RevocationCache::new(mode)),
+        revocations,
         metrics: Arc::default(),
         is_new_installation: Arc::default(),
         heartbeats: Heartbeats::default(),
@@ -42,6 +45,7 @@ fn start_replica(mode: Mode) -> Replica {
     };
     Replica {
         health,
+        cache,
         clock,
         _issuer: issuer,
     }
@@ -78,11 +82,11 @@ async fn not_ready_until_revocations_are_loaded() {
         let revocation =
             json!({"mode": name, "ageSeconds": null, "count": 0, "problems": 0, "stale": true});
         assert_eq!(replica.readyz_at(0).await, (503, revocation));
-        replica.health.revocations.mark_synced(NOW);
+        replica.cache.mark_synced(NOW);
         let revocation =
             json!({"mode": name, "ageSeconds": 3, "count": 0, "problems": 0, "stale": false});
         assert_eq!(replica.readyz_at(3).await, (200, revocation));
-        replica.health.revocations.set_invalid_count(2);
+        replica.cache.set_invalid_count(2);
         assert_eq!(replica.readyz_at(3).await.1["problems"], 2);
         replica.health.readiness.set(false);
         assert_eq!(replica.readyz_at(3).await.0, 503);
@@ -93,7 +97,7 @@ async fn not_ready_until_revocations_are_loaded() {
 async fn stale_cache_fails_readiness_only_in_strict_mode() {
     for (mode, status) in [(Mode::BestEffort, 200), (Mode::Strict, 503)] {
         let replica = start_replica(mode);
-        replica.health.revocations.mark_synced(NOW);
+        replica.cache.mark_synced(NOW);
         assert_eq!(replica.readyz_at(10).await.0, 200);
         let (actual_status, revocation) = replica.readyz_at(11).await;
         assert_eq!(
@@ -104,7 +108,7 @@ async fn stale_cache_fails_readiness_only_in_strict_mode() {
             ),
             (status, &json!(true), &json!(11))
         );
-        replica.health.revocations.mark_synced(NOW.add_seconds(11));
+        replica.cache.mark_synced(NOW.add_seconds(11));
         assert_eq!(replica.readyz_at(11).await.0, 200);
     }
 }
@@ -112,7 +116,7 @@ async fn stale_cache_fails_readiness_only_in_strict_mode() {
 #[tokio::test]
 async fn only_new_installation_waits_for_providers() {
     let replica = start_replica(Mode::BestEffort);
-    replica.health.revocations.mark_synced(NOW);
+    replica.cache.mark_synced(NOW);
     let active = replica.health.config.load_full();
     let remove_keys = || {
         let keys = Arc::new(JwksSources::with_keys(active.cluster.idps(), |_| None));
@@ -156,7 +160,7 @@ async fn break_glass_kit_skips_waiting_for_providers() {
     });
     let active = issuer.app.config.load_full();
     let replica = start_replica(Mode::BestEffort);
-    replica.health.revocations.mark_synced(NOW);
+    replica.cache.mark_synced(NOW);
     replica
         .health
         .is_new_installation
@@ -187,7 +191,7 @@ async fn liveness_fails_while_a_worker_is_stuck() {
 #[tokio::test]
 async fn serves_openmetrics() {
     let replica = start_replica(Mode::BestEffort);
-    replica.health.revocations.mark_synced(NOW.add_seconds(-2));
+    replica.cache.mark_synced(NOW.add_seconds(-2));
     let (status, media_type, body) = replica.get("/metrics").await;
     assert_eq!((status, media_type.as_str()), (200, metrics::MEDIA_TYPE));
     let text = String::from_utf8(body).unwrap();

@@ -92,9 +92,9 @@ async fn stale_cache_still_flags_revoked_credentials() {
         reason: None,
         expires_at: None,
     };
-    let revocations = &issuer.app.revocations;
-    revocations.update(|view| view.insert("r", &ValidRevocation::new(&spec, Some(NOW)).unwrap()));
-    revocations.mark_synced(NOW.add_seconds(-60));
+    let cache = &issuer.cache;
+    cache.update(|view| view.insert("r", &ValidRevocation::new(&spec, Some(NOW)).unwrap()));
+    cache.mark_synced(NOW.add_seconds(-60));
     let body = event_list(&[event("system:kube-scheduler", &["system:authenticated"])]);
     assert_eq!(post_events(&issuer, body).await, 200);
     assert!(has_metric(

@@ -63,10 +63,7 @@ fn revoke(issuer: &TestIssuer, target: Target) {
         expires_at: None,
     };
     let validated = ValidRevocation::new(&spec, Some(NOW)).unwrap();
-    issuer
-        .app
-        .revocations
-        .update(|view| view.insert("r", &validated));
+    issuer.cache.update(|view| view.insert("r", &validated));
 }
 
 #[tokio::test]
@@ -181,17 +178,12 @@ async fn is_not_served_on_the_user_listener() {
 async fn fails_when_revocations_are_unknown() {
     let stale_issuer =
         TestIssuer::configured(|yaml| yaml.replace("mode: best-effort", "mode: strict"));
-    stale_issuer
-        .app
-        .revocations
-        .mark_synced(NOW.add_seconds(-11));
+    stale_issuer.cache.mark_synced(NOW.add_seconds(-11));
     post_review(&stale_issuer, &review())
         .await
         .assert_refused(503, "revocation_view_stale");
     let mut unsynced_issuer = TestIssuer::new();
-    unsynced_issuer.app.revocations = Arc::new(RevocationCache::new(
-        gatepass_core::policy::revocation::Mode::BestEffort,
-    ));
+    unsynced_issuer.restart();
     post_review(&unsynced_issuer, &review())
         .await
         .assert_refused(503, "revocation_view_stale");

@@ -96,7 +96,7 @@ async fn browser_credential(
 async fn issues_one_hour_token_for_matching_nonce() {
     let issuer = issuer();
     let credential = browser_credential(&issuer, "one", json!({}), None).await;
-    assert_eq!(credential.proof, ProofKind::Cookie);
+    assert_eq!(credential.proof(), ProofKind::Cookie);
     assert_eq!(credential.login().unwrap().not_after, NOW.add_seconds(3600));
     let result = log_in(&issuer, "one", json!({"nonce": "two"}), None).await;
     assert!(matches!(
@@ -135,7 +135,7 @@ async fn revoked_cookie_does_not_continue_its_session() {
     let issuer = issuer();
     let first = browser_credential(&issuer, "one", json!({}), None).await;
     issuer
-        .revoke(Target::CredentialId(first.credential_id.clone()))
+        .revoke(Target::CredentialId(first.credential_id().to_owned()))
         .await;
     let second = browser_credential(&issuer, "two", json!({}), Some(&first)).await;
     assert_ne!(second.session_id(), first.session_id());

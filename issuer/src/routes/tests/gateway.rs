@@ -111,22 +111,22 @@ impl GatewayFixture {
     }
 
     /// Like `new`, with additional routes on the fake API server.
-    async fn with_api_routes(routes: impl FnOnce(&App) -> Router) -> Self {
+    async fn with_api_routes(routes: impl FnOnce(&TestIssuer) -> Router) -> Self {
         Self::with_issuer(sudo::issuer(), routes).await
     }
 
-    async fn with_issuer(issuer: TestIssuer, routes: impl FnOnce(&App) -> Router) -> Self {
+    async fn with_issuer(issuer: TestIssuer, routes: impl FnOnce(&TestIssuer) -> Router) -> Self {
         Self::with_connection_limit(issuer, MAX_CONNECTIONS, routes).await
     }
 
     async fn with_connection_limit(
         issuer: TestIssuer,
         max_connections: usize,
-        routes: impl FnOnce(&App) -> Router,
+        routes: impl FnOnce(&TestIssuer) -> Router,
     ) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
-        let api_server = routes(&issuer.app).fallback(echo);
+        let api_server = routes(&issuer).fallback(echo);
         tokio::spawn(async { axum::serve(listener, api_server).await });
         let config = kube::Config::new(url.parse().unwrap());
         let gateway =
@@ -226,12 +226,12 @@ impl GatewayFixture {
 }
 
 /// Revokes `dev`, one of Alice's groups.
-fn revoke_dev(revocations: &RevocationCache) -> Target {
+fn revoke_dev(cache: &CacheWriter) -> Target {
     let spec = serde_json::from_value(json!({"target": {"group": "dev"}, "reason": "team closed"}))
         .unwrap();
     let revocation =
         gatepass_core::policy::revocation::ValidRevocation::new(&spec, Some(NOW)).unwrap();
-    revocations.update(|view| view.insert("dev", &revocation));
+    cache.update(|view| view.insert("dev", &revocation));
     spec.target
 }
 

@@ -157,7 +157,7 @@ async fn accepts_json_with_utf8_charset() {
 async fn oversized_request_receives_413() {
     let mut app = TestIssuer::new().app;
     let timeout = Duration::from_secs(60);
-    app.body_timeout = timeout;
+    Arc::get_mut(&mut app).unwrap().body_timeout = timeout;
     let limits = Limits {
         max_connections: 2,
         role: ListenerRole::Health,

@@ -5,7 +5,6 @@ use gatepass_core::flows::logout::{MAX_REVOKED_SESSIONS, MAX_REVOKED_TOKENS};
 use gatepass_core::token::ids::{base32, subject_id};
 
 use super::*;
-use crate::store::Store;
 
 const PATH: &str = "/v1/logout";
 
@@ -147,13 +146,8 @@ async fn delegation_limit_does_not_block_login_or_logout() {
 #[tokio::test(start_paused = true)]
 async fn enforces_logout_limit_across_replicas() {
     let (issuer, mut replica) = (TestIssuer::new(), TestIssuer::new());
-    let app = &mut replica.app;
-    let clients = issuer.api_server.clients(&app.clock);
-    app.store = Arc::new(Store::new(
-        &clients,
-        &app.revocations,
-        Arc::clone(&app.clock),
-    ));
+    replica.api_server = issuer.api_server.clone();
+    replica.restart();
     // These revocations have already expired, but they count against the limit until the periodic
     // cleanup deletes them.
     let log_out_expired = |number| {
@@ -167,7 +161,7 @@ async fn enforces_logout_limit_across_replicas() {
     assert_eq!(issuer.stored_revocations().len(), MAX_REVOKED_SESSIONS);
     let _never_returns = tokio::time::timeout(
         Duration::from_secs(5),
-        Arc::clone(&app.store).watch_forever(),
+        Arc::clone(&replica.app.store).watch_forever(),
     )
     .await;
     let response = replica

@@ -177,7 +177,7 @@ impl TestIssuer {
     pub(super) fn set_clock_offset(&self, seconds: i64) {
         self.clock
             .store(NOW.add_seconds(seconds).to_unix(), Ordering::Relaxed);
-        self.app.revocations.mark_synced(NOW.add_seconds(seconds));
+        self.cache.mark_synced(NOW.add_seconds(seconds));
     }
 
     pub(super) async fn revoke(&self, target: Target) {

@@ -82,12 +82,12 @@ pub(super) async fn revoke(
         target: Target::User(user.into()),
         logged_in_before: None,
         block_issuance: !browser.field("block").is_empty(),
-        reason: Some(format!("ended by {}", operator.identity.username)),
+        reason: Some(format!("ended by {}", operator.identity().username)),
         expires_at: Some((browser.now() + REVOCATION_TTL).to_rfc3339()),
     };
 
     let refuse = |why| not_revoked(StatusCode::BAD_REQUEST, why);
-    if user == operator.identity.username {
+    if user == operator.identity().username {
         let why = "you cannot revoke your own access on this page. To do so, run `kubectl gatepass \
                    revoke`";
         return Err(refuse(why.to_owned()));
@@ -205,7 +205,7 @@ async fn render_page(
     let filter = browser.field("filter");
     let page = ActiveUsersPage {
         cluster: &browser.cluster().name,
-        viewer: &viewer.identity.username,
+        viewer: &viewer.identity().username,
         banners,
         filter: filter.trim(),
         activity,

@@ -81,7 +81,7 @@ async fn render_page(
     }
 
     let request = sudo.to_api(&stored_request)?;
-    let viewer = &credential.identity.username;
+    let viewer = &credential.identity().username;
     let has_valid_approval = request.approved_by.contains(viewer);
     let next_step = match request.state {
         State::Waiting if request.terms.user == *viewer => NextStep::SendLink,

@@ -21,7 +21,7 @@ use crate::routes::problem::Problem;
 use crate::routes::request_context::RequestContext;
 
 pub(super) struct BrowserRequest {
-    pub(super) app: App,
+    pub(super) app: Arc<App>,
     pub(super) gateway: Arc<Gateway>,
     pub(super) context: RequestContext,
 }
@@ -29,17 +29,17 @@ pub(super) struct BrowserRequest {
 /// A response that replaces the requested one, such as an error page or a login redirect.
 pub(super) struct EarlyResponse(pub(super) Box<Response>);
 
-impl FromRequestParts<App> for BrowserRequest {
+impl FromRequestParts<Arc<App>> for BrowserRequest {
     type Rejection = StatusCode;
 
-    async fn from_request_parts(head: &mut Parts, app: &App) -> Result<Self, StatusCode> {
+    async fn from_request_parts(head: &mut Parts, app: &Arc<App>) -> Result<Self, StatusCode> {
         let gateway = head
             .extensions
             .get()
             .cloned()
             .ok_or(StatusCode::NOT_FOUND)?;
         Ok(Self {
-            app: app.clone(),
+            app: Arc::clone(app),
             gateway,
             context: RequestContext::without_body(app, head.clone()),
         })

@@ -110,7 +110,7 @@ pub(super) async fn sign_in(browser: BrowserRequest) -> Result<Redirect, EarlyRe
 pub(super) async fn current_user(browser: BrowserRequest) -> Result<Json<Value>, EarlyResponse> {
     let credential = authenticate_api_call(&browser).await?;
     Ok(Json(
-        json!({"username": credential.identity.username, "groups": credential.identity.groups}),
+        json!({"username": credential.identity().username, "groups": credential.identity().groups}),
     ))
 }
 
@@ -137,7 +137,7 @@ async fn revoke_session(browser: &BrowserRequest) -> Result<(), Problem> {
     };
 
     let mut audit_context = AuditContext::default();
-    audit_context.add("username", &credential.identity.username);
+    audit_context.add("username", &credential.identity().username);
     audit_context.add("session", credential.session_id());
 
     // Set `loggedInBefore` to now, not to this cookie's login time, so that the revocation also

@@ -134,10 +134,10 @@ mod tests {
     impl Fixture {
         fn start() -> Self {
             let api_server = FakeApiServer::default();
-            let revocations = Arc::new(RevocationCache::new(Mode::BestEffort));
+            let (_, cache) = RevocationCache::new(Mode::BestEffort);
             let clock: gatepass_enforcement::clock::Clock =
                 Arc::new(|| Timestamp::from_unix(1_790_000_000));
-            let store = Arc::new(Store::new(&api_server.clients(&clock), &revocations, clock));
+            let store = Arc::new(Store::new(&api_server.clients(&clock), cache.into(), clock));
 
             store.statuses.enable_probes(|_| {});
             tokio::spawn(Arc::clone(&store).watch_forever());

@@ -1,6 +1,6 @@
 use gatepass_api::revocation::spread::ANNOTATION;
 use gatepass_api::revocation::verdict::Verdict;
-use gatepass_core::policy::revocation::Mode;
+use gatepass_core::policy::revocation::{CacheWriter, Mode};
 use gatepass_core::token::ids::subject_id;
 use gatepass_enforcement::kubernetes::fake::merge_status;
 
@@ -19,7 +19,7 @@ struct Fixture {
     is_enforcing: [bool; 2],
     is_direct: bool,
     probes: [Option<ProbeResult>; 2],
-    revocations: RevocationCache,
+    revocations: CacheWriter,
     has_old_crd: bool,
 }
 
@@ -54,7 +54,7 @@ impl Fixture {
             is_enforcing: [true; 2],
             is_direct: false,
             probes: [None, None],
-            revocations: RevocationCache::new(Mode::BestEffort),
+            revocations: RevocationCache::new(Mode::BestEffort).1,
             has_old_crd: false,
         }
     }
@@ -72,7 +72,7 @@ impl Fixture {
     }
 
     /// Puts the revocation into effect under another name.
-    fn add_to(&self, revocations: &RevocationCache) {
+    fn add_to(&self, revocations: &CacheWriter) {
         revocations.update(|view| view.insert("other", &self.parsed().validate().unwrap()));
     }
 
@@ -99,7 +99,7 @@ impl Fixture {
             is_enforcing: self.is_enforcing[replica],
             is_direct: self.is_direct,
             probe: self.probes[replica].clone(),
-            revocations: &self.revocations,
+            revocations: &self.revocations.as_reader(),
             now: NOW,
         };
         replica.status_update(&object)

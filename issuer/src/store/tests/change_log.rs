@@ -38,8 +38,8 @@ impl Replica {
         let now = Arc::clone(&time);
         let clock: Clock = Arc::new(move || Timestamp::from_unix(now.load(Ordering::Relaxed)));
         let link = api_server.new_link();
-        let revocations = Arc::new(RevocationCache::new(Mode::BestEffort));
-        let store = Arc::new(Store::new(&link.clients(&clock), &revocations, clock));
+        let (_, cache) = RevocationCache::new(Mode::BestEffort);
+        let store = Arc::new(Store::new(&link.clients(&clock), cache.into(), clock));
         store.statuses.mark_enforced();
 
         let sink = MemorySink::default();

@@ -13,7 +13,7 @@ use x509_cert::spki::AlgorithmIdentifierOwned;
 
 use super::*;
 use crate::cluster::{Lifetimes, TrustedKeys};
-use crate::policy::revocation::{RevocationView, ValidRevocation};
+use crate::policy::revocation::{Mode, RevocationCache, RevocationView, ValidRevocation};
 use crate::token::marker::{MarkerKey, MarkerKeys};
 
 pub(super) const NOW: Timestamp = Timestamp::from_unix(1_790_000_000);
@@ -424,6 +424,22 @@ fn changed(change: impl FnOnce(&mut Identity, &mut Login)) -> GatewayCredential 
         change(&mut credential.identity, login);
     }
     credential
+}
+
+#[test]
+fn denies_open_requests_once_their_scope_expires() {
+    let (revocations, writer) = RevocationCache::new(Mode::BestEffort);
+    writer.mark_synced(NOW);
+    let is_expired = |until: Timestamp| {
+        let scope = json!({"purpose": {"by": "claude", "until": until}, "session": "a-b"});
+        let lent =
+            changed(|_, login| login.scope = serde_json::from_value(scope).expect("a scope"));
+        let decision = fixture().cluster.authorize(&lent, &revocations, NOW);
+        decision == Err(CredentialError::ScopeExpired.into())
+    };
+
+    assert!(!is_expired(NOW.add_seconds(1)));
+    assert!(is_expired(NOW));
 }
 
 #[test]

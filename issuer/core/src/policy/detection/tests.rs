@@ -1,3 +1,5 @@
+use std::sync::Arc;
+
 use gatepass_api::revocation::{RevocationSpec, Target};
 use proptest::prelude::*;
 use serde_json::{Value, json};
@@ -96,7 +98,7 @@ fn read_events(
     list.finish()
 }
 
-fn revocations() -> RevocationCache {
+fn revocations() -> Arc<RevocationCache> {
     let spec = RevocationSpec {
         target: Target::CredentialId(REVOKED_ID.into()),
         logged_in_before: None,
@@ -104,8 +106,8 @@ fn revocations() -> RevocationCache {
         reason: None,
         expires_at: None,
     };
-    let revocations = RevocationCache::new(Mode::Strict);
-    revocations.update(|view| view.insert("r", &ValidRevocation::new(&spec, Some(NOW)).unwrap()));
+    let (revocations, writer) = RevocationCache::new(Mode::Strict);
+    writer.update(|view| view.insert("r", &ValidRevocation::new(&spec, Some(NOW)).unwrap()));
     revocations
 }
 

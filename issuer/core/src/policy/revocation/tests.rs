@@ -310,12 +310,12 @@ fn unloaded_or_stale_view_is_an_error() {
             Err(StaleView::TooOld(Duration::from_secs(11))),
         ),
     ] {
-        let revocations = RevocationCache::new(mode);
+        let (revocations, writer) = RevocationCache::new(mode);
         assert_eq!(
             revocations.query(NOW, RevocationView::len),
             Err(StaleView::NotLoaded)
         );
-        revocations.mark_synced(NOW);
+        writer.mark_synced(NOW);
         assert_eq!(
             revocations.query(NOW + MAX_VIEW_AGE, RevocationView::len),
             Ok(0)
@@ -329,8 +329,8 @@ fn unloaded_or_stale_view_is_an_error() {
 
 #[test]
 fn clock_rollback_does_not_refresh_view() {
-    let revocations = RevocationCache::new(Mode::Strict);
-    revocations.mark_synced(NOW);
+    let (revocations, writer) = RevocationCache::new(Mode::Strict);
+    writer.mark_synced(NOW);
     assert_eq!(
         revocations.query(NOW.add_seconds(-10), RevocationView::len),
         Ok(0),
@@ -340,7 +340,7 @@ fn clock_rollback_does_not_refresh_view() {
         revocations.query(NOW.add_seconds(-3600), RevocationView::len),
         Err(StaleView::TooOld(Duration::from_secs(3600)))
     );
-    revocations.mark_synced(NOW.add_seconds(-3600));
+    writer.mark_synced(NOW.add_seconds(-3600));
     assert_eq!(
         revocations.query(NOW.add_seconds(-3599), RevocationView::len),
         Ok(0)

@@ -88,7 +88,7 @@ async fn send_as_caller(
     (*request.method_mut(), *request.uri_mut()) = (method, uri.clone());
 
     let sent = SentRequest {
-        user: &caller.credential.identity.username,
+        user: &caller.credential.identity().username,
         path: uri.path(),
         audit_id: None,
     };

@@ -80,7 +80,7 @@ impl Reporter {
         Self {
             services,
             remote: caller.remote.to_string(),
-            username: caller.credential.identity.username.clone(),
+            username: caller.credential.identity().username.clone(),
             path: sanitize(path, MAX_PATH_LEN).into_owned(),
             request_id: new_audit_id(),
             recording: None,

@@ -25,9 +25,9 @@ impl SlowServer {
         let url = format!("https://{}", listener.local_addr().unwrap());
 
         let config = anonymous_config(&url, Some(&ca)).unwrap();
-        let revocations = Arc::new(RevocationCache::new(Mode::BestEffort));
+        let (_, cache) = RevocationCache::new(Mode::BestEffort);
         let clients = Clients::new(config).unwrap();
-        let view = View::new(&clients, revocations, Arc::new(|| NOW));
+        let view = View::new(&clients, cache.into(), Arc::new(|| NOW));
         (Self { listener, tls }, view)
     }
 

@@ -108,7 +108,7 @@ impl View {
     }
 
     async fn back_off(&self, error: &kube::Error, retry: &mut RetryState) {
-        self.revocations.mark_disconnected(user_message(error));
+        self.mirror.mark_disconnected(user_message(error));
         retry.log.record(error);
         // The idle connections may lead to the same failed API server.
         self.clients.connections.reconnect();

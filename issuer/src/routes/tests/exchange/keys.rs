@@ -88,7 +88,7 @@ async fn reload_does_not_affect_request_in_flight() {
     let active_config = Arc::clone(&issuer.app.config);
     let config_without_provider = TestIssuer::new().app.config.load_full();
     // Reload when the request first reads the clock, which is before it waits for the keys.
-    issuer.app.clock = Arc::new(move || {
+    Arc::get_mut(&mut issuer.app).unwrap().clock = Arc::new(move || {
         active_config.store(Arc::clone(&config_without_provider));
         NOW
     });

@@ -8,10 +8,7 @@ use super::*;
 /// Inserts a revocation created at `NOW` into the cache, as the store would.
 fn revoke(issuer: &TestIssuer, spec: &RevocationSpec) {
     let revocation = ValidRevocation::new(spec, Some(NOW)).unwrap();
-    issuer
-        .app
-        .revocations
-        .update(|view| view.insert("r", &revocation));
+    issuer.cache.update(|view| view.insert("r", &revocation));
 }
 
 fn spec(target: Target) -> RevocationSpec {
@@ -135,23 +132,21 @@ async fn stale_cache_prevents_issuance_only_in_strict_mode() {
         let issuer = TestIssuer::configured(|yaml| {
             yaml.replace("mode: best-effort", &format!("mode: {mode}"))
         });
-        issuer.app.revocations.mark_synced(NOW.add_seconds(-11));
+        issuer.cache.mark_synced(NOW.add_seconds(-11));
         let response = issuer.exchange(&ExchangeRequest::new()).await;
         if is_issued {
             response.assert_issued();
         } else {
             response.assert_refused(503, "revocation_view_stale");
         }
-        issuer.app.revocations.mark_synced(NOW.add_seconds(-10));
+        issuer.cache.mark_synced(NOW.add_seconds(-10));
         issuer
             .exchange(&ExchangeRequest::new())
             .await
             .assert_issued();
     }
     let mut unsynced_issuer = TestIssuer::new();
-    unsynced_issuer.app.revocations = Arc::new(RevocationCache::new(
-        gatepass_core::policy::revocation::Mode::BestEffort,
-    ));
+    unsynced_issuer.restart();
     unsynced_issuer
         .exchange(&ExchangeRequest::new())
         .await
@@ -161,8 +156,8 @@ async fn stale_cache_prevents_issuance_only_in_strict_mode() {
 #[tokio::test]
 async fn refusal_says_why_the_cache_is_stale() {
     let issuer = TestIssuer::configured(|yaml| yaml.replace("mode: best-effort", "mode: strict"));
-    let revocations = &issuer.app.revocations;
-    revocations.mark_disconnected("the CRD is missing");
+    let cache = &issuer.cache;
+    cache.mark_disconnected("the CRD is missing");
     let now = NOW.add_seconds(11).to_unix();
     issuer.clock.store(now, Ordering::Relaxed);
 

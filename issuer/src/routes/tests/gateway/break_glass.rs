@@ -1,7 +1,7 @@
 //! Emergency sessions at a gateway that cannot read revocations.
 
 use fakes::quorum::Quorum;
-use gatepass_core::policy::revocation::{Mode, ValidRevocation};
+use gatepass_core::policy::revocation::ValidRevocation;
 
 use super::*;
 
@@ -37,7 +37,7 @@ impl Emergency {
     }
 
     async fn open_at(issuer: TestIssuer) -> Self {
-        let routes = |_: &App| authorizing_api_server(|_| true);
+        let routes = |_: &TestIssuer| authorizing_api_server(|_| true);
         let fixture = GatewayFixture::with_issuer(issuer, routes).await;
         let connection = fixture.emergency_connection();
         Self {
@@ -52,7 +52,7 @@ impl Emergency {
     }
 
     fn disconnect_watch(&self) {
-        self.fixture.issuer.app.revocations.mark_disconnected(CAUSE);
+        self.fixture.issuer.cache.mark_disconnected(CAUSE);
     }
 
     async fn watch(&self, headers: &[(&str, &str)]) -> Response {
@@ -129,8 +129,8 @@ async fn known_revocation_applies_with_an_old_cache() {
     let spec = json!({"target": {"credentialId": record["credentialId"]}});
     let spec = serde_json::from_value(spec).unwrap();
     let revocation = ValidRevocation::new(&spec, Some(NOW)).unwrap();
-    let revocations = &emergency.fixture.issuer.app.revocations;
-    revocations.update(|view| view.insert("session", &revocation));
+    let cache = &emergency.fixture.issuer.cache;
+    cache.update(|view| view.insert("session", &revocation));
 
     emergency.disconnect_watch();
     emergency.set_cache_age(600);
@@ -148,10 +148,13 @@ async fn reports_the_use_of_a_revoked_certificate() {
         .load()
         .cluster
         .authenticate_certificate(certificate);
-    let spec = json!({"target": {"credentialId": credential.unwrap().credential_id}});
+    let spec = json!({"target": {"credentialId": credential.unwrap().credential_id()}});
     let spec = serde_json::from_value(spec).unwrap();
     let revocation = ValidRevocation::new(&spec, Some(NOW)).unwrap();
-    app.revocations
+    emergency
+        .fixture
+        .issuer
+        .cache
         .update(|view| view.insert("session", &revocation));
 
     assert_eq!(emergency.watch(&[]).await.status(), 403);
@@ -198,7 +201,7 @@ async fn strict_mode_refuses_emergency_session_with_a_stale_cache() {
 async fn replica_that_never_read_revocations_refuses_emergency_session() {
     let mut emergency = Emergency::open().await;
     let fixture = &mut emergency.fixture;
-    fixture.issuer.app.revocations = Arc::new(RevocationCache::new(Mode::BestEffort));
+    fixture.issuer.restart();
     fixture.change_client_config(|_| {});
 
     assert_eq!(emergency.watch(&[]).await.status(), 503);

@@ -108,7 +108,7 @@ impl Listener {
     async fn renew_token(&mut self, seconds: i64) {
         let (issuer, now) = (&self.fixture.issuer, NOW.add_seconds(seconds));
         issuer.clock.store(now.to_unix(), Ordering::Relaxed);
-        issuer.app.revocations.mark_synced(now);
+        issuer.cache.mark_synced(now);
 
         self.login.claims["iat"] = json!(now);
         self.login.claims["exp"] = json!(now.add_seconds(3600));
@@ -140,7 +140,7 @@ impl Listener {
                 self.present_renewal();
             }
             Cause::NoRenewal => self.renew_token(630).await,
-            Cause::Revocation => drop(revoke_dev(&self.fixture.issuer.app.revocations)),
+            Cause::Revocation => drop(revoke_dev(&self.fixture.issuer.cache)),
         }
         self.fixture.gateway.reauthorize();
     }

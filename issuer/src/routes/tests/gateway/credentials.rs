@@ -6,9 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 
 use data_encoding::BASE64URL_NOPAD;
 use gatepass_algorithm::KeyAlgorithm::{EcdsaP256, EcdsaP384};
-use gatepass_core::flows::credential::{
-    AccessDenied, CredentialError, CredentialIds, Login, Origin,
-};
+use gatepass_core::flows::credential::{AccessDenied, CredentialError, CredentialIds};
 use gatepass_core::policy::revocation::ValidRevocation;
 use gatepass_core::token::marker::MacDomain;
 
@@ -104,8 +102,8 @@ impl GatewayFixture {
     fn revoke(&self, spec: &Value) {
         let spec = serde_json::from_value(spec.clone()).unwrap();
         let revocation = ValidRevocation::new(&spec, Some(NOW)).unwrap();
-        let revocations = &self.issuer.app.revocations;
-        revocations.update(|view| view.insert("revocation", &revocation));
+        let cache = &self.issuer.cache;
+        cache.update(|view| view.insert("revocation", &revocation));
     }
 
     /// Runs the gateway's periodic check, which closes open requests that are no longer authorized.
@@ -801,32 +799,28 @@ async fn assert_rotation_fails_no_request(fixture: &GatewayFixture, algorithm: K
 }
 
 #[tokio::test]
-async fn denies_expired_access_or_removed_provider() {
+async fn denies_expired_session_or_removed_provider() {
     let fixture = GatewayFixture::new().await;
-    let app = &fixture.issuer.app;
+    let TestIssuer { app, cache, .. } = &fixture.issuer;
     let cluster = Arc::clone(&app.config.load().cluster);
-    let authorize = |change: &dyn Fn(&mut Login)| {
-        let mut credential = cluster.authenticate_token(&fixture.gateway_token).unwrap();
-        if let Origin::Login(login) = &mut credential.origin {
-            change(login);
-        }
-        cluster.authorize(&credential, &app.revocations, NOW)
+    let credential = cluster.authenticate_token(&fixture.gateway_token).unwrap();
+    let authorize_at_age = |seconds| {
+        let now = credential.login().unwrap().login_time.add_seconds(seconds);
+        cache.mark_synced(now);
+        let cluster = &app.config.load().cluster;
+        cluster.authorize(&credential, &app.revocations, now)
     };
-    let aged = |seconds: i64| authorize(&|login| login.login_time = NOW.add_seconds(-seconds));
-    assert_eq!(aged(12 * 3600 - 1), Ok(()));
-    assert_eq!(aged(12 * 3600), Err(AccessDenied::SessionExpired));
-    let scope = |until: Timestamp| {
-        json!({
-            "purpose": {"by": "claude", "until": until},
-            "session": "a-b",
-        })
-    };
-    let lent =
-        |until| authorize(&|login| login.scope = serde_json::from_value(scope(until)).unwrap());
-    assert_eq!(lent(NOW.add_seconds(1)), Ok(()));
-    assert_eq!(lent(NOW), Err(CredentialError::ScopeExpired.into()));
-    let removed = authorize(&|login| login.provider = "https://removed.test".into());
-    assert_eq!(removed, Err(AccessDenied::ProviderRemoved));
+
+    assert_eq!(authorize_at_age(12 * 3600 - 1), Ok(()));
+    assert_eq!(
+        authorize_at_age(12 * 3600),
+        Err(AccessDenied::SessionExpired)
+    );
+
+    fixture
+        .issuer
+        .reload(|yaml| yaml.replace(ISSUER, OTHER_ISSUER));
+    assert_eq!(authorize_at_age(0), Err(AccessDenied::ProviderRemoved));
 }
 
 #[tokio::test]

@@ -8,7 +8,7 @@ use super::*;
 #[tokio::test]
 async fn returns_503_if_api_server_rejects_issuer_credentials() {
     let unauthorized_routes =
-        |_: &App| Router::new().route("/version", get(async || StatusCode::UNAUTHORIZED));
+        |_: &TestIssuer| Router::new().route("/version", get(async || StatusCode::UNAUTHORIZED));
     let (status, body) = GatewayFixture::with_api_routes(unauthorized_routes)
         .await
         .list_pods(&[("x-status", "401")])
@@ -128,7 +128,7 @@ async fn forwards_nothing_while_impersonation_is_lost() {
 #[tokio::test]
 async fn logs_the_user_and_the_path_of_a_failed_request() {
     let disconnects = async || -> () { panic!("the API server closes the connection") };
-    let routes = |_: &App| Router::new().route("/api/v1/pods", get(disconnects));
+    let routes = |_: &TestIssuer| Router::new().route("/api/v1/pods", get(disconnects));
     let fixture = GatewayFixture::with_api_routes(routes).await;
     let log = CapturedLog::start();
 

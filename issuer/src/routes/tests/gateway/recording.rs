@@ -275,7 +275,7 @@ async fn memory_limits_refuse_all_shells_but_break_glass() {
 #[tokio::test]
 async fn forbidden_shell_stores_nothing_and_cannot_upgrade() {
     let forbid = async |headers: HeaderMap| (StatusCode::FORBIDDEN, echo(headers).await.1);
-    let routes = |_: &App| Router::new().route(EXEC.split('?').next().unwrap(), get(forbid));
+    let routes = |_: &TestIssuer| Router::new().route(EXEC.split('?').next().unwrap(), get(forbid));
     let fixture = GatewayFixture::with_api_routes(routes).await;
     let recordings = Recordings::enable(&fixture, &json!({}));
     for upgrade in [WEBSOCKET, SPDY] {
@@ -297,7 +297,7 @@ async fn forbidden_shell_stores_nothing_and_cannot_upgrade() {
 #[tokio::test]
 async fn names_missing_get_permission() {
     let create_only = get(StatusCode::FORBIDDEN).post(StatusCode::BAD_REQUEST);
-    let routes = |_: &App| {
+    let routes = |_: &TestIssuer| {
         Router::new().route(
             "/api/v1/namespaces/shop/pods/web/{subresource}",
             create_only,
@@ -324,7 +324,8 @@ async fn records_input_unless_a_terminal_echoes_it() {
         "containers": [{"name": "app"}],
         "ephemeralContainers": [{"name": "debugger", "tty": true}],
     }});
-    let routes = |_: &App| Router::new().route("/api/v1/namespaces/shop/pods/web", get(Json(pod)));
+    let routes =
+        |_: &TestIssuer| Router::new().route("/api/v1/namespaces/shop/pods/web", get(Json(pod)));
     let fixture = GatewayFixture::with_api_routes(routes).await;
     let recordings = Recordings::enable(&fixture, &json!({}));
     for (path_and_query, is_recorded) in [

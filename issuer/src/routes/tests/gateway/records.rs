@@ -99,7 +99,7 @@ async fn reports_user_activity() {
     drop(watch);
     assert_eq!(fixture.gateway.activity().sessions[0].open, [""; 0]);
 
-    revoke_dev(&fixture.issuer.app.revocations);
+    revoke_dev(&fixture.issuer.cache);
     fixture.list_pods(&[]).await;
     let activity = fixture.gateway.activity();
     assert_eq!(

@@ -115,7 +115,7 @@ async fn records_a_revocation_before_or_during_an_access_review() {
 
     tokio::join!(fixture.list_pods(&[("impersonate-user", "bob")]), async {
         HAS_REVIEW.notified().await;
-        revoke_dev(&fixture.issuer.app.revocations);
+        revoke_dev(&fixture.issuer.cache);
         fixture.gateway.reauthorize();
     });
     fixture.list_pods(&[]).await;

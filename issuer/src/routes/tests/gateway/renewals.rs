@@ -51,8 +51,7 @@ impl Watch {
             .store(NOW.add_seconds(seconds).to_unix(), Ordering::Relaxed);
         self.fixture
             .issuer
-            .app
-            .revocations
+            .cache
             .mark_synced(NOW.add_seconds(seconds));
         self.fixture.gateway.reauthorize();
         !self.connection.handle().is_cancelled()
@@ -93,8 +92,7 @@ impl Watch {
         let revocation = ValidRevocation::new(&spec, Some(NOW)).unwrap();
         self.fixture
             .issuer
-            .app
-            .revocations
+            .cache
             .update(|view| view.insert("revocation", &revocation));
     }
 }
@@ -225,7 +223,7 @@ async fn revoked_token_does_not_renew() {
         .cluster
         .authenticate_token(&token)
         .unwrap();
-    watch.revoke(json!({"credentialId": renewal.credential_id}));
+    watch.revoke(json!({"credentialId": renewal.credential_id()}));
     watch.assert_no_renewal(&token, 403).await;
 }
 
@@ -238,7 +236,7 @@ async fn renewal_does_not_outlast_revocation_of_first_credential() {
         "credentialId": cluster
             .authenticate_token(&watch.fixture.gateway_token)
             .unwrap()
-            .credential_id,
+            .credential_id(),
     }));
     assert_eq!(watch.present(PATHS[0], &token).await.0, 200);
     assert!(!watch.is_open_at(500));

@@ -4,10 +4,10 @@ use super::*;
 
 #[tokio::test]
 async fn rechecks_revocation_after_impersonation_review() {
-    let fixture = GatewayFixture::with_api_routes(|app| {
-        let revocations = Arc::clone(&app.revocations);
+    let fixture = GatewayFixture::with_api_routes(|issuer| {
+        let cache = Arc::clone(&issuer.cache);
         let review = async move || {
-            revoke_dev(&revocations);
+            revoke_dev(&cache);
             Json(json!({"status": {"allowed": true}}))
         };
         Router::new().route(SELF_ACCESS_REVIEWS, post(review))
@@ -36,12 +36,12 @@ async fn revocation_closes_open_request_within_a_second() {
         .await,
     );
     tokio::spawn(Arc::clone(&fixture.gateway).reauthorize_streams());
-    let revocations = Arc::clone(&fixture.issuer.app.revocations);
+    let cache = Arc::clone(&fixture.issuer.cache);
     let request = tokio::spawn(async move { fixture.list_pods(&[]).await.0 });
     arrival_receiver.recv().await;
     // Pause time so that the result does not depend on machine load.
     tokio::time::pause();
-    revoke_dev(&revocations);
+    revoke_dev(&cache);
     let status = tokio::time::timeout(Duration::from_secs(1), request).await;
     assert_eq!(status.unwrap().unwrap(), 401);
 }
@@ -49,7 +49,7 @@ async fn revocation_closes_open_request_within_a_second() {
 #[tokio::test]
 async fn denies_when_revoked_or_cache_is_stale() {
     let fixture = GatewayFixture::new().await;
-    let target = revoke_dev(&fixture.issuer.app.revocations);
+    let target = revoke_dev(&fixture.issuer.cache);
     let (status, body) = fixture.list_pods(&[]).await;
     assert_eq!(
         (status, &body["message"]),
@@ -62,8 +62,7 @@ async fn denies_when_revoked_or_cache_is_stale() {
     );
     fixture
         .issuer
-        .app
-        .revocations
+        .cache
         .update(|view| view.remove("dev", &target));
     // The cache was last synced at `NOW`, and the gateway trusts it for 30 s.
     fixture
@@ -81,8 +80,8 @@ async fn denies_when_revoked_or_cache_is_stale() {
 #[tokio::test]
 async fn rejects_requests_while_watch_is_disconnected() {
     let fixture = GatewayFixture::new().await;
-    let TestIssuer { app, clock, .. } = &fixture.issuer;
-    app.revocations.mark_disconnected("connection refused");
+    let TestIssuer { clock, .. } = &fixture.issuer;
+    fixture.issuer.cache.mark_disconnected("connection refused");
     clock.store(NOW.add_seconds(10).to_unix(), Ordering::Relaxed);
     assert_eq!(fixture.list_pods(&[]).await.0, 200);
     clock.store(NOW.add_seconds(11).to_unix(), Ordering::Relaxed);
@@ -93,15 +92,15 @@ async fn rejects_requests_while_watch_is_disconnected() {
     assert_eq!((status, &body["message"]), (503, &json!(reason)));
     // Simulate a reconnect with a slow list call. The cache's timestamp is still old, but the
     // gateway accepts requests again, because the new watch delivers any later revocations.
-    app.revocations.mark_synced(NOW);
+    fixture.issuer.cache.mark_synced(NOW);
     assert_eq!(fixture.list_pods(&[]).await.0, 200);
 }
 
 #[tokio::test]
 async fn repeats_the_cause_of_an_outage_in_a_warning() {
     let fixture = GatewayFixture::new().await;
-    let revocations = &fixture.issuer.app.revocations;
-    revocations.mark_disconnected("the CRD is missing");
+    let cache = &fixture.issuer.cache;
+    cache.mark_disconnected("the CRD is missing");
     let now = NOW.add_seconds(11).to_unix();
     fixture.issuer.clock.store(now, Ordering::Relaxed);
 

@@ -187,8 +187,8 @@ async fn revocation_resets_only_that_users_unread_stream() {
 
     let spec = serde_json::from_value(json!({"target": {"user": "idp:alice"}})).unwrap();
     let revocation = ValidRevocation::new(&spec, Some(NOW)).unwrap();
-    let revocations = &proxy.fixture.issuer.app.revocations;
-    revocations.update(|view| view.insert("revocation", &revocation));
+    let cache = &proxy.fixture.issuer.cache;
+    cache.update(|view| view.insert("revocation", &revocation));
     let reset = timeout(TIMEOUT, poll_fn(|context| send_stream.poll_reset(context))).await;
     assert_eq!(reset.unwrap().unwrap(), h2::Reason::CANCEL);
 
@@ -279,10 +279,10 @@ async fn logins_do_not_run_on_a_worker() {
     let mut fixture = GatewayFixture::new().await;
     // The exchange reads the clock, which reports the thread that it runs on.
     let (report, threads) = std::sync::mpsc::channel();
-    fixture.issuer.app.clock = Arc::new(move || {
+    fixture.issuer.restart_with_clock(Arc::new(move || {
         report.send(workers::current()).unwrap();
         NOW
-    });
+    }));
     let router = router(
         fixture.issuer.app.clone(),
         Some(Arc::clone(&fixture.gateway)),

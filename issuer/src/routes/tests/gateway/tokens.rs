@@ -56,11 +56,7 @@ async fn rejects_unbound_forged_or_expired_token() {
         .issuer
         .clock
         .store(NOW.add_seconds(600).to_unix(), Ordering::Relaxed);
-    fixture
-        .issuer
-        .app
-        .revocations
-        .mark_synced(NOW.add_seconds(600));
+    fixture.issuer.cache.mark_synced(NOW.add_seconds(600));
     assert_unauthorized(fixture.list_pods(&[]).await, "has expired");
 }
 

@@ -429,7 +429,7 @@ impl History {
             }
             Target::Certificate(machine) => {
                 let (credential, token) = self.latest_credential(machine, &selection.clusters())?;
-                let id = token.verified.credential_id.clone();
+                let id = token.verified.credential_id().to_owned();
                 (
                     Revoked::Credential(credential.id),
                     api::Target::CredentialId(id),

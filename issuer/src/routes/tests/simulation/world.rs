@@ -87,7 +87,7 @@ pub(super) struct World {
 /// A running replica. Dropping it stops its tasks.
 struct Process {
     link: FakeApiServer,
-    app: App,
+    app: Arc<App>,
     gateway: Arc<Gateway>,
     router: Router,
     _store_task: JoinSet<()>,
@@ -158,14 +158,16 @@ pub(super) fn provider(user: User) -> &'static Idp {
 impl Process {
     fn start(cluster: ClusterName, link: FakeApiServer, clock: &Clock) -> Self {
         let config = Arc::new(ArcSwap::new(Arc::clone(&CONFIGS[cluster as usize])));
-        let revocations = Arc::new(RevocationCache::new(Mode::BestEffort));
+        let (_, cache) = RevocationCache::new(Mode::BestEffort);
         let (app, _outbox) = App::new(
             config,
-            revocations,
+            cache.into(),
             &link.clients(clock),
             AUDIT_LOG.clone(),
             Arc::clone(clock),
         );
+        let app = Arc::new(app);
+        app.store.statuses.mark_enforced();
         let gateway = Gateway::with_api_server(
             app.for_gateway(),
             ApiServer::fake(|_| endless_response()),
@@ -467,9 +469,9 @@ impl World {
         api_server
             .state()
             .insert(&new.metadata.name, to_object(new, accounts));
-        let unused_cache = Arc::new(RevocationCache::new(Mode::BestEffort));
+        let (_, unused_cache) = RevocationCache::new(Mode::BestEffort);
         let clients = api_server.clients(&self.clock);
-        let store = Store::new(&clients, &unused_cache, Arc::clone(&self.clock));
+        let store = Store::new(&clients, unused_cache.into(), Arc::clone(&self.clock));
         let statuses = revocations.iter().map(async |revocation| {
             store
                 .statuses
