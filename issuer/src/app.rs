@@ -14,27 +14,29 @@ use gatepass_enforcement::clock::Clock;
 use gatepass_enforcement::gateway::{Observation, Services};
 use gatepass_enforcement::kubernetes::clients::Clients;
 use gatepass_enforcement::metrics::Metrics;
-use gatepass_enforcement::revocations::RevocationRecorder;
+use gatepass_enforcement::revocations::{RevocationRecorder, View, Writer};
 
 use crate::config::active::SharedConfig;
 use crate::detached::DetachedTasks;
 use crate::kubernetes::claim::Claims;
 use crate::kubernetes::sudo_requests::SudoRequests;
 use crate::notifications::{Notifier, Outbox};
-use crate::store::Store;
+use crate::statuses::StatusReporter;
 use crate::telemetry::findings::FindingReporter;
 
 /// The state that all handlers share. It can read the revocation cache, but not write it.
 pub struct App {
     pub config: SharedConfig,
     pub revocations: Arc<RevocationCache>,
-    pub store: Arc<Store>,
+    view: Arc<View>,
+    pub(crate) revocation_writer: Writer,
+    pub(crate) statuses: Arc<StatusReporter>,
     pub(crate) sudo_requests: Arc<SudoRequests>,
     pub(crate) claims: Arc<Claims>,
     /// The logouts whose revocations are being written.
     pub(crate) logouts: Arc<DetachedTasks>,
     pub audit: AuditLog,
-    /// The store records changes to the revocations for as long as this exists.
+    /// The view records changes to the revocations for as long as this exists.
     _revocation_recorder: Arc<RevocationRecorder>,
     pub findings: Arc<FindingReporter>,
     pub notifier: Notifier,
@@ -60,14 +62,15 @@ impl App {
         ));
         let (notifier, outbox) = Notifier::new(Arc::clone(&config), Arc::clone(&metrics));
         let revocations = cache.as_reader();
-        let store = Arc::new(Store::new(clients, cache, Arc::clone(&clock)));
-        let recorder = store
-            .view
-            .record_changes(audit.clone(), config.load().cluster.id.clone());
+        let view = Arc::new(View::new(clients, cache, Arc::clone(&clock)));
+        let statuses = StatusReporter::new(clients, Arc::clone(&revocations), Arc::clone(&clock));
+        let recorder = view.record_changes(audit.clone(), config.load().cluster.id.clone());
         let app = Self {
             config,
             revocations,
-            store,
+            revocation_writer: Writer::new(Arc::clone(&view)),
+            view,
+            statuses: Arc::new(statuses),
             sudo_requests: Arc::new(SudoRequests::new(clients)),
             claims: Arc::new(Claims::new(clients)),
             logouts: Arc::new(DetachedTasks::new()),
@@ -81,6 +84,11 @@ impl App {
             body_timeout: Duration::from_secs(10),
         };
         (app, outbox)
+    }
+
+    /// Keeps the revocation cache up to date, and writes statuses. Returns only if a task panics.
+    pub(crate) fn watch_revocations(&self) -> impl Future<Output = ()> + use<> {
+        Arc::clone(&self.statuses).run(Arc::clone(&self.view))
     }
 
     /// Returns the services for a gateway.
@@ -101,7 +109,7 @@ impl App {
     fn observe(&self, observation: Observation<'_>) {
         match observation {
             Observation::NewCredential(credential, cluster) => {
-                self.store.statuses.record_credential(credential, cluster);
+                self.statuses.record_credential(credential, cluster);
             }
             Observation::BreakGlassUse(credential, headers, remote) => {
                 break_glass::report_use(self, credential, headers, remote);

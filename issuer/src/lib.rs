@@ -17,7 +17,7 @@
 //! | [`key_rotation`] | rotates the keys in the chart's Secret |
 //! | [`config`] | `issuer.yaml`, the objects built from it, and reloading |
 //! | [`ca`] | signers, key generation and pod certificates |
-//! | [`store`] | runs the view of revocations, writes their status and deletes expired objects |
+//! | [`statuses`] | writes the status of revocations, including the accounts of a block |
 //! | [`kubernetes`], [`oidc`] | calls to the API server and to identity providers |
 //! | `detached` | runs work that outlives its request |
 //! | [`telemetry`] | the log, and findings |
@@ -35,5 +35,5 @@ pub mod kubernetes;
 pub mod notifications;
 pub mod oidc;
 pub mod routes;
-pub mod store;
+pub mod statuses;
 pub mod telemetry;

@@ -3,7 +3,7 @@
 //! - [`clients`] has a quick and a patient client, and [`hedge`] sends a call with both.
 //! - [`resource`] lists and watches, and [`lookup`] reads an object that may not exist.
 //! - [`object`] parses every object that the API server accepts.
-//! - [`failure`] describes an error.
+//! - [`failure`] describes an error, and [`server_time`] reads the API server's clock.
 
 pub mod clients;
 pub mod failure;
@@ -13,3 +13,4 @@ pub mod hedge;
 pub mod lookup;
 pub mod object;
 pub mod resource;
+pub mod server_time;

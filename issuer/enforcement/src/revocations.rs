@@ -3,7 +3,8 @@
 //! Every replica keeps a [`View`] of all revocations, and must know how old that view is in order
 //! to fail closed. `view/watch.rs` confirms the view while the cluster is healthy, and
 //! `view/slow_checks.rs` while it is not. Both pass their results to the `mirror`, and `progress`
-//! has the rule for what a result proves. The [`Writer`] creates revocations.
+//! has the rule for what a result proves. The [`Writer`] creates revocations, and `view/sweep.rs`
+//! deletes them.
 
 mod change_log;
 mod failure;

@@ -160,11 +160,11 @@ impl Replica {
         let app = Arc::new(app);
         if targets.startup.gateway.is_none() {
             let metrics = Arc::clone(&app.metrics);
-            app.store
-                .statuses
+            app.statuses
                 .enable_probes(move |result| metrics.webhook_probed(result.label()));
         }
-        tasks.spawn(Arc::clone(&app.store).watch_forever());
+        tasks.spawn(app.watch_revocations());
+        tasks.spawn(Arc::clone(&app.sudo_requests).sweep_forever(Arc::clone(&app.clock)));
 
         let sinks = Sinks {
             audit_writer,
@@ -180,7 +180,7 @@ impl Replica {
                     max_age,
                 );
                 let gateway = Arc::new(gateway.map_err(ConnectError::from)?);
-                app.store.statuses.mark_enforced();
+                app.statuses.mark_enforced();
                 tasks.spawn(Arc::clone(&gateway).reauthorize_streams());
                 spawn_impersonation_probe(&app, &gateway, tasks);
                 let workers =

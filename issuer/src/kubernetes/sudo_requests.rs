@@ -2,6 +2,7 @@
 //! server.
 
 use std::future::ready;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{Stream, TryStreamExt as _};
@@ -10,17 +11,18 @@ use gatepass_core::encoding::escape::sanitize;
 use gatepass_core::policy::sudo::{Error, REQUEST_RETENTION, RoleRequest, is_request_id};
 use gatepass_core::policy::user::UserSession;
 use gatepass_core::refusal::Refusal;
-use gatepass_core::timestamp::Timestamp;
 use gatepass_core::token::marker::MarkerKeys;
+use gatepass_enforcement::clock::Clock;
 use gatepass_enforcement::kubernetes::clients::Clients;
 use gatepass_enforcement::kubernetes::failure::error_message;
 use gatepass_enforcement::kubernetes::hedge::{CallError as _, HEDGE_DELAY, hedged};
 use gatepass_enforcement::kubernetes::lookup::get_if_exists;
 use gatepass_enforcement::kubernetes::object::Object;
 use gatepass_enforcement::kubernetes::resource::{ResourceClient, WatchChange};
+use gatepass_enforcement::kubernetes::server_time::{SweepError, verified_server_time};
 use kube::api::{DeleteParams, ListParams, ObjectMeta, PostParams, ResourceExt as _, WatchParams};
 use kube::core::response::reason::CONFLICT;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 const KIND: &str = "SudoRequest";
 /// The label that holds the requester's subject ID.
@@ -33,6 +35,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum length of the API server's reason in a refusal, in bytes. An admission webhook or a proxy
 /// can send any text.
 const MAX_REASON_LEN: usize = 1024;
+const FIRST_SWEEP_DELAY: Duration = Duration::from_mins(1);
+const SWEEP_INTERVAL: Duration = Duration::from_hours(1);
 
 pub(crate) struct SudoRequests {
     objects: ResourceClient,
@@ -198,8 +202,19 @@ impl SudoRequests {
         hedged(attempt(&self.objects), attempt(&self.watches)).await
     }
 
-    /// Deletes old requests. `now` is the API server's time.
-    pub(crate) async fn sweep(&self, now: Timestamp) -> Result<(), kube::Error> {
+    pub(crate) async fn sweep_forever(self: Arc<Self>, clock: Clock) {
+        sleep(FIRST_SWEEP_DELAY).await;
+        loop {
+            if let Err(error) = self.sweep(&clock).await {
+                tracing::warn!(%error, "failed to delete old sudo requests");
+            }
+            sleep(SWEEP_INTERVAL).await;
+        }
+    }
+
+    /// Deletes old requests.
+    pub(crate) async fn sweep(&self, clock: &Clock) -> Result<(), SweepError> {
+        let now = verified_server_time(&self.objects.client, clock).await?;
         let mut expired_names = Vec::new();
         let listing = self.objects.list(ListParams::default(), |object: Object| {
             if object

@@ -109,7 +109,7 @@ async fn decide_review(app: &App, request: Request) -> Result<Decision, Problem>
     let user_info = review.user_info();
     let cluster = app.config.load_full().cluster.clone();
     let now = (app.clock)();
-    app.store.statuses.mark_webhook_called();
+    app.statuses.mark_webhook_called();
     let decision = app
         .revocations
         .query(now, |view| {

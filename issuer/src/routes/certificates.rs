@@ -21,7 +21,7 @@ use super::request_context::RequestContext;
 use super::sudo::Deadline;
 use crate::app::App;
 use crate::ca::signer::SignedCertificate;
-use crate::store::Sighting;
+use crate::statuses::Sighting;
 
 /// `POST /v1/certificates`.
 pub(super) async fn issue(
@@ -150,8 +150,7 @@ pub(super) async fn record_issuance(
         issued_at: (app.clock)(),
         claims_time: approved.claims_time(),
     };
-    app.store
-        .statuses
+    app.statuses
         .record_issuance(&leaf.ids.id, &sighting, &context.config.cluster);
 
     Ok(audited)

@@ -143,7 +143,7 @@ async fn write_and_record(
             "the API server did not confirm the revocation within {} s, but may still store it",
             WRITE_TIMEOUT.as_secs()
         ))),
-        result = write(&app.store.writer, &logout) => result,
+        result = write(&app.revocation_writer, &logout) => result,
         () = app.logouts.cancelled() => {
             // `refuse` would log an error, although it is normal for a replica to stop.
             app.audit.record_best_effort(&Record {

@@ -18,7 +18,7 @@ use super::body;
 use super::problem::{Problem, RequestId};
 use crate::app::App;
 use crate::config::active::ActiveConfig;
-use crate::store::Sighting;
+use crate::statuses::Sighting;
 
 pub(super) struct RequestContext {
     pub(super) body: Vec<u8>,
@@ -195,7 +195,7 @@ impl RequestContext {
                 issued_at: (app.clock)(),
                 claims_time: token.claims_time,
             };
-            app.store.statuses.record_refused_user(&sighting, cluster);
+            app.statuses.record_refused_user(&sighting, cluster);
         }
 
         // `revoke` and `unrevoke` take the mapped username.

@@ -1,6 +1,7 @@
 mod connections;
 mod incidents;
 mod odd_objects;
+mod sweep;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};

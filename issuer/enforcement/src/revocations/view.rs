@@ -1,6 +1,7 @@
 //! A replica's view of all revocations.
 
 mod slow_checks;
+mod sweep;
 mod watch;
 
 use std::sync::Arc;
@@ -8,24 +9,26 @@ use std::sync::Arc;
 use gatepass_core::policy::revocation::{CacheWriter, RevocationCache};
 use kube::api::ListParams;
 use slow_checks::SlowChecks;
+use tokio::task::JoinSet;
 #[cfg(test)]
 pub(super) use watch::LARGE_LIST;
 
 use super::change_log::RevocationRecorder;
 use super::failure::remedy;
 use super::mirror::Mirror;
+use super::status_queue::StatusQueue;
 use crate::audit::AuditLog;
 use crate::clock::Clock;
 use crate::kubernetes::clients::Clients;
 use crate::kubernetes::failure::error_message;
 
-/// Keeps the revocation cache up to date while [`View::follow_forever`] and
-/// [`View::run_slow_checks`] run.
+/// Keeps the revocation cache up to date while [`View::run`] runs.
 pub struct View {
     pub(super) clients: Clients,
     pub(super) revocations: Arc<RevocationCache>,
     pub(super) mirror: Mirror,
     slow_checks: SlowChecks,
+    clock: Clock,
 }
 
 impl View {
@@ -33,8 +36,24 @@ impl View {
         Self {
             clients: clients.clone(),
             revocations: cache.as_reader(),
-            mirror: Mirror::new(cache, clock),
+            mirror: Mirror::new(cache, Arc::clone(&clock)),
             slow_checks: SlowChecks::default(),
+            clock,
+        }
+    }
+
+    /// Follows the revocations, and deletes expired ones. Returns only if one of its tasks panics.
+    pub async fn run(self: Arc<Self>, status_queue: StatusQueue) {
+        // A list can compute for a long time, which must not delay the watch.
+        let mut tasks = JoinSet::new();
+        let (view, queue) = (Arc::clone(&self), status_queue.clone());
+        tasks.spawn(async move { view.run_slow_checks(&queue).await });
+
+        tokio::select! {
+            biased;
+            () = self.follow_forever(&status_queue) => {}
+            () = self.sweep_forever() => {}
+            _ = tasks.join_next() => {}
         }
     }
 

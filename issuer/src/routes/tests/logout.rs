@@ -77,7 +77,7 @@ pub(super) async fn log_out(issuer: &TestIssuer, session: String, login_time: Ti
         .load()
         .cluster
         .session_logout(session, login_time);
-    issuer.app.store.writer.log_out(&logout).await.is_ok()
+    issuer.app.revocation_writer.log_out(&logout).await.is_ok()
 }
 
 #[tokio::test]
@@ -159,11 +159,8 @@ async fn enforces_logout_limit_across_replicas() {
     };
     futures_util::future::join_all((0..MAX_REVOKED_SESSIONS + 50).map(log_out_expired)).await;
     assert_eq!(issuer.stored_revocations().len(), MAX_REVOKED_SESSIONS);
-    let _never_returns = tokio::time::timeout(
-        Duration::from_secs(5),
-        Arc::clone(&replica.app.store).watch_forever(),
-    )
-    .await;
+    let _never_returns =
+        tokio::time::timeout(Duration::from_secs(5), replica.app.watch_revocations()).await;
     let response = replica
         .post_to(PATH, &logout_request(ExchangeRequest::new()))
         .await;
@@ -281,7 +278,7 @@ async fn sweeps_expired_revocations() {
             .post_to(PATH, &logout_request(ExchangeRequest::new()))
             .await,
     );
-    let watch_task = tokio::spawn(Arc::clone(&issuer.app.store).watch_forever());
+    let watch_task = tokio::spawn(issuer.app.watch_revocations());
     let sleep_minutes = async |n: u64| tokio::time::sleep(Duration::from_secs(60 * n)).await;
     // The webhook accepts a session marker for 30 s past its expiry, so the revocation must last
     // that long too.
@@ -379,7 +376,7 @@ async fn allows_logout_after_backchannel_logout() {
         reason: None,
         expires_at: None,
     };
-    issuer.app.store.writer.put("s", &spec).await.unwrap();
+    issuer.app.revocation_writer.put("s", &spec).await.unwrap();
     assert_logged_out(
         &issuer
             .post_to(PATH, &logout_request(ExchangeRequest::new()))

@@ -183,8 +183,7 @@ impl TestIssuer {
     pub(super) async fn revoke(&self, target: Target) {
         let spec: RevocationSpec = serde_json::from_value(json!({"target": target})).unwrap();
         self.app
-            .store
-            .writer
+            .revocation_writer
             .put("by-an-operator", &spec)
             .await
             .unwrap();
@@ -692,7 +691,12 @@ async fn limits_stored_requests_per_user() {
         .assert_denied(Error::DailyLimit(200));
     for (seconds, expected_count) in [(30 * 86400, 200), (30 * 86400 + 1, 0)] {
         issuer.set_clock_offset(seconds);
-        issuer.app.store.sweep_requests().await.unwrap();
+        issuer
+            .app
+            .sudo_requests
+            .sweep(&issuer.app.clock)
+            .await
+            .unwrap();
         assert_eq!(issuer.api_server.state().objects.len(), expected_count);
     }
 }

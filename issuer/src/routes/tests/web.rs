@@ -110,7 +110,7 @@ impl<'a> Browser<'a> {
             .extension(Connection::new(None, None, ConnectionHandle::default()))
             .extension(RemoteAddr("192.0.2.1:1".parse().unwrap()));
         let config = kube::Config::new(self.api_server.parse().unwrap());
-        self.issuer.app.store.statuses.mark_enforced();
+        self.issuer.app.statuses.mark_enforced();
         let gateway = Gateway::new(self.issuer.app.for_gateway(), &config, 1, None).unwrap();
         let router = router(self.issuer.app.clone(), Some(Arc::new(gateway)));
         let response = router.oneshot(request.body(body).unwrap()).await.unwrap();

@@ -106,7 +106,7 @@ pub(super) async fn revoke(
     let created = require_success(response, NOT_REVOKED_TITLE).await?;
     let name = created["metadata"]["name"].as_str().unwrap_or_default();
 
-    let banners = match browser.app.store.statuses.settled_status(name).await {
+    let banners = match browser.app.statuses.settled_status(name).await {
         Ok(status) => verdict_banners(
             &spec,
             Verdict::new(&spec.target, &status, false),

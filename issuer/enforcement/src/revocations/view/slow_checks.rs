@@ -58,7 +58,7 @@ impl SlowChecks {
 
 impl View {
     /// Runs the checks that [`Self::follow_forever`] requests. Never returns.
-    pub async fn run_slow_checks(&self, status_queue: &StatusQueue) {
+    pub(in crate::revocations) async fn run_slow_checks(&self, status_queue: &StatusQueue) {
         let checks = &self.slow_checks;
         tokio::join!(
             run_on_request(

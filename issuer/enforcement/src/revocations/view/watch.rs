@@ -58,7 +58,7 @@ struct RetryState {
 
 impl View {
     /// Lists the revocations, and then watches them. Never returns.
-    pub async fn follow_forever(&self, status_queue: &StatusQueue) {
+    pub(in crate::revocations) async fn follow_forever(&self, status_queue: &StatusQueue) {
         let mut retry = RetryState {
             log: FailureLog::default(),
             delay: RETRY_INTERVAL,

@@ -1,4 +1,4 @@
-//! Two clusters with two replicas each. The routers, the store, the gateway and the rules of
+//! Two clusters with two replicas each. The routers, the view, the gateway and the rules of
 //! `revoke` are real. The API servers, the identity providers, the network and the clock are fake.
 
 use std::cell::RefCell;
@@ -44,7 +44,7 @@ use crate::routes::tests::gateway::csr_key_id;
 use crate::routes::tests::{
     CLIENT, CSR, IDP, NOW, OTHER_IDP, TestIssuer, URL, with_second_provider,
 };
-use crate::store::Store;
+use crate::statuses::StatusReporter;
 
 /// How long replicas need to confirm their revocations after the clock has jumped, in seconds.
 const RESYNC_TIME: i64 = 5;
@@ -90,7 +90,7 @@ struct Process {
     app: Arc<App>,
     gateway: Arc<Gateway>,
     router: Router,
-    _store_task: JoinSet<()>,
+    _revocations_task: JoinSet<()>,
     reauthorization_task: JoinSet<()>,
 }
 
@@ -167,7 +167,7 @@ impl Process {
             Arc::clone(clock),
         );
         let app = Arc::new(app);
-        app.store.statuses.mark_enforced();
+        app.statuses.mark_enforced();
         let gateway = Gateway::with_api_server(
             app.for_gateway(),
             ApiServer::fake(|_| endless_response()),
@@ -177,7 +177,7 @@ impl Process {
         let gateway = Arc::new(gateway);
         let mut process = Self {
             router: router(app.clone(), Some(Arc::clone(&gateway))),
-            _store_task: JoinSet::from_iter([Arc::clone(&app.store).watch_forever()]),
+            _revocations_task: JoinSet::from_iter([app.watch_revocations()]),
             reauthorization_task: JoinSet::new(),
             link,
             app,
@@ -469,12 +469,11 @@ impl World {
         api_server
             .state()
             .insert(&new.metadata.name, to_object(new, accounts));
-        let (_, unused_cache) = RevocationCache::new(Mode::BestEffort);
+        let (unused_cache, _) = RevocationCache::new(Mode::BestEffort);
         let clients = api_server.clients(&self.clock);
-        let store = Store::new(&clients, unused_cache.into(), Arc::clone(&self.clock));
+        let reporter = StatusReporter::new(&clients, unused_cache, Arc::clone(&self.clock));
         let statuses = revocations.iter().map(async |revocation| {
-            store
-                .statuses
+            reporter
                 .settled_status(&revocation.metadata.name)
                 .await
                 .unwrap()

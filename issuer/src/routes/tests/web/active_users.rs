@@ -15,7 +15,7 @@ async fn start_api_server(issuer: &TestIssuer) -> (String, CreatedSpecs) {
     let created_specs = CreatedSpecs::default();
     let specs = Arc::clone(&created_specs);
     let store = issuer.api_server.clone();
-    tokio::spawn(Arc::clone(&issuer.app.store).watch_forever());
+    tokio::spawn(issuer.app.watch_revocations());
     let handler = any(async move |headers: HeaderMap, body: String| {
         let user = headers["impersonate-user"].to_str().unwrap();
         let is_allowed = user == "idp:carol" || user.starts_with("idp:auditor") && body.is_empty();

@@ -1,27 +1,49 @@
-//! The statuses and the sweep, with a running view.
+//! The statuses, with a running view.
 
 mod change_log;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use gatepass_api::revocation::KIND;
-use gatepass_core::policy::revocation::Mode;
+use gatepass_core::policy::revocation::{Mode, RevocationCache};
 use gatepass_core::timestamp::Timestamp;
+use gatepass_enforcement::clock::Clock;
+use gatepass_enforcement::kubernetes::clients::Clients;
 use gatepass_enforcement::kubernetes::fake::{FakeApiServer, Incident};
 use gatepass_enforcement::kubernetes::resource::ResourceClient;
+use gatepass_enforcement::revocations::View;
 use serde_json::{Value, json};
 
-use super::sweep::SweepError;
 use super::*;
 
 const NOW: Timestamp = Timestamp::from_unix(1_790_000_000);
-const ID: &str = "aaaaaaaaaaaaaaaaaaaaaaaaaa";
 
-/// A store backed by the fake API server, with a manual clock.
+/// A replica's view and its reporter.
+pub(super) struct Parts {
+    pub(super) view: Arc<View>,
+    pub(super) statuses: Arc<StatusReporter>,
+}
+
+impl Parts {
+    pub(super) fn new(clients: &Clients, clock: Clock) -> Self {
+        let (revocations, cache) = RevocationCache::new(Mode::BestEffort);
+        Self {
+            view: Arc::new(View::new(clients, cache.into(), Arc::clone(&clock))),
+            statuses: Arc::new(StatusReporter::new(clients, revocations, clock)),
+        }
+    }
+
+    pub(super) fn run(&self) -> impl Future<Output = ()> + use<> {
+        Arc::clone(&self.statuses).run(Arc::clone(&self.view))
+    }
+}
+
+/// A replica backed by the fake API server, with a manual clock.
 struct Fixture {
     api_server: FakeApiServer,
-    store: Arc<Store>,
+    parts: Parts,
     time: Arc<AtomicI64>,
 }
 
@@ -32,7 +54,6 @@ impl Fixture {
 
     fn with_clients(change: impl FnOnce(&FakeApiServer, &mut Clients)) -> Self {
         let api_server = FakeApiServer::default();
-        let (_, cache) = RevocationCache::new(Mode::BestEffort);
         let time = Arc::new(AtomicI64::new(NOW.to_unix()));
         let now = Arc::clone(&time);
         let clock: Clock = Arc::new(move || Timestamp::from_unix(now.load(Ordering::SeqCst)));
@@ -41,12 +62,12 @@ impl Fixture {
         change(&api_server, &mut clients);
         Self {
             api_server,
-            store: Arc::new(Store::new(&clients, cache.into(), clock)),
+            parts: Parts::new(&clients, clock),
             time,
         }
     }
 
-    /// Advances both Tokio's clock and the store's clock.
+    /// Advances both Tokio's clock and the replica's clock.
     async fn advance_clocks(&self, seconds: i64) {
         for _ in 0..seconds {
             tokio::time::sleep(Duration::from_secs(1)).await;
@@ -56,24 +77,14 @@ impl Fixture {
 
     async fn running() -> Self {
         let fixture = Self::new();
-        tokio::spawn(Arc::clone(&fixture.store).watch_forever());
+        tokio::spawn(fixture.parts.run());
         fixture.advance_clocks(5).await;
         fixture
-    }
-
-    /// Runs the store just long enough for it to list the revocations.
-    async fn list_once(&self) {
-        let running = Arc::clone(&self.store).watch_forever();
-        let _never_returns = tokio::time::timeout(Duration::from_secs(1), running).await;
     }
 
     fn insert(&self, name: &str, spec: Value) {
         let object = json!({"metadata": {"name": name}, "spec": spec});
         self.api_server.state().insert(name, object);
-    }
-
-    fn stored_names(&self) -> Vec<String> {
-        self.api_server.state().objects.keys().cloned().collect()
     }
 
     fn has_status(&self, name: &str) -> bool {
@@ -101,7 +112,7 @@ async fn status_is_written_although_new_connections_fail() {
     });
     fixture.insert("bob", block_of("bob"));
 
-    tokio::spawn(Arc::clone(&fixture.store).watch_forever());
+    tokio::spawn(fixture.parts.run());
     fixture.advance_clocks(5).await;
 
     assert!(fixture.has_status("bob"));
@@ -176,98 +187,4 @@ async fn revocation_that_reuses_a_version_after_a_restore_gets_a_status() {
     fixture.advance_clocks(5).await;
 
     assert!(fixture.has_status("bob"));
-}
-
-#[tokio::test(start_paused = true)]
-async fn sweep_deletes_only_expired_unchanged_objects() {
-    let fixture = Fixture::new();
-    let (soon, session) = ("2026-09-21T14:14:20Z", format!("{ID}-{ID}"));
-    for (name, spec) in [
-        (
-            "expiring",
-            json!({"target": {"user": "a"}, "expiresAt": soon}),
-        ),
-        (
-            "extended",
-            json!({"target": {"user": "b"}, "expiresAt": soon}),
-        ),
-        (
-            "later",
-            json!({"target": {"user": "c"}, "expiresAt": "2026-09-22T14:14:20Z"}),
-        ),
-        ("never", json!({"target": {"user": "d"}})),
-        ("session", json!({"target": {"session": session}})),
-        (
-            "ignored",
-            json!({"target": {"user": "system:x"}, "expiresAt": soon}),
-        ),
-    ] {
-        fixture.insert(name, spec);
-    }
-
-    fixture.list_once().await;
-    let sweep_at = async |seconds: i64| {
-        fixture
-            .time
-            .store(NOW.add_seconds(seconds).to_unix(), Ordering::SeqCst);
-        fixture.store.sweep().await.unwrap();
-    };
-    fixture.api_server.take_requests();
-
-    sweep_at(59).await;
-    assert_eq!(
-        fixture.api_server.take_requests(),
-        ["GET version"],
-        "nothing has expired"
-    );
-
-    // Two revocations change: one before the sweep reads it, and one after.
-    fixture.insert("extended", json!({"target": {"user": "b"}}));
-    fixture.api_server.state().conflicts = 1;
-    sweep_at(60).await;
-    assert_eq!(
-        fixture.stored_names(),
-        [
-            "expiring", "extended", "ignored", "later", "never", "session"
-        ]
-    );
-
-    sweep_at(60).await;
-    assert_eq!(
-        fixture.stored_names(),
-        ["extended", "ignored", "later", "never", "session"]
-    );
-
-    // A session revocation without `expiresAt` expires after the maximum session lifetime.
-    sweep_at(30 * 24 * 3600).await;
-    assert_eq!(fixture.stored_names(), ["extended", "ignored", "never"]);
-}
-
-#[tokio::test(start_paused = true)]
-async fn sweep_requires_agreeing_clocks() {
-    let fixture = Fixture::new();
-    fixture.insert(
-        "r",
-        json!({"target": {"user": "a"}, "expiresAt": "2026-09-21T14:14:20Z"}),
-    );
-    fixture.list_once().await;
-    const SKEW: i64 = 13 * 3600;
-    // Either the replica's clock or the API server's is ahead.
-    for (time, clock_skew) in [(NOW.add_seconds(SKEW), SKEW), (NOW, -SKEW)] {
-        fixture.time.store(time.to_unix(), Ordering::SeqCst);
-        fixture.api_server.state().clock_skew = clock_skew;
-        let error = fixture.store.sweep().await.unwrap_err();
-        assert!(
-            matches!(error, SweepError::ClockSkew(skew) if skew == clock_skew),
-            "{error}"
-        );
-        assert_eq!(fixture.stored_names(), ["r"]);
-    }
-    fixture
-        .time
-        .store(NOW.add_seconds(SKEW).to_unix(), Ordering::SeqCst);
-    fixture.api_server.state().clock = None;
-    let error = fixture.store.sweep().await.unwrap_err();
-    assert!(matches!(error, SweepError::MissingDate), "{error}");
-    assert_eq!(fixture.stored_names(), ["r"]);
 }

@@ -59,7 +59,7 @@ impl Probes {
 }
 
 impl StatusReporter {
-    /// Passes each probe's result to `observer`. Call this before the store runs.
+    /// Passes each probe's result to `observer`. Call this before the replica runs.
     pub(crate) fn enable_probes(&self, observer: impl Fn(&ProbeResult) + Send + Sync + 'static) {
         self.probes.observer.get_or_init(|| Box::new(observer));
     }
@@ -117,31 +117,29 @@ mod tests {
 
     use gatepass_api::revocation::NOT_ASKED;
     use gatepass_api::revocation::status::{PROBE_FAILED, STREAMS_CLOSED, Status};
-    use gatepass_core::policy::revocation::{Mode, RevocationCache};
     use gatepass_core::timestamp::Timestamp;
     use gatepass_enforcement::kubernetes::fake::FakeApiServer;
     use serde_json::json;
     use tokio::time::sleep;
 
     use super::*;
-    use crate::store::Store;
+    use crate::statuses::tests::Parts;
 
     struct Fixture {
         api_server: FakeApiServer,
-        store: Arc<Store>,
+        parts: Parts,
     }
 
     impl Fixture {
         fn start() -> Self {
             let api_server = FakeApiServer::default();
-            let (_, cache) = RevocationCache::new(Mode::BestEffort);
             let clock: gatepass_enforcement::clock::Clock =
                 Arc::new(|| Timestamp::from_unix(1_790_000_000));
-            let store = Arc::new(Store::new(&api_server.clients(&clock), cache.into(), clock));
+            let parts = Parts::new(&api_server.clients(&clock), clock);
 
-            store.statuses.enable_probes(|_| {});
-            tokio::spawn(Arc::clone(&store).watch_forever());
-            Self { api_server, store }
+            parts.statuses.enable_probes(|_| {});
+            tokio::spawn(parts.run());
+            Self { api_server, parts }
         }
 
         fn open_port(&self) {
@@ -161,7 +159,7 @@ mod tests {
         }
 
         async fn status(&self, name: &str) -> Status {
-            self.store.statuses.settled_status(name).await.unwrap()
+            self.parts.statuses.settled_status(name).await.unwrap()
         }
     }
 
@@ -173,9 +171,9 @@ mod tests {
 
         fixture.close_port();
         // A blocked user's attempt to log in must not get the previous result written either.
-        fixture.store.statuses.mark_outdated(["second".to_owned()]);
+        fixture.parts.statuses.mark_outdated(["second".to_owned()]);
         assert_eq!(fixture.revoke("second").await.reason(), NOT_ASKED);
-        assert_eq!(fixture.store.statuses.revocations.count(), 2);
+        assert_eq!(fixture.parts.statuses.revocations.count(), 2);
 
         fixture.open_port();
         assert!(fixture.revoke("third").await.is_enforced());
@@ -216,7 +214,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn failed_review_confirms_nothing() {
         let fixture = Fixture::start();
-        fixture.store.statuses.mark_webhook_called();
+        fixture.parts.statuses.mark_webhook_called();
         fixture
             .api_server
             .state()
@@ -235,7 +233,7 @@ mod tests {
             .insert("subjectaccessreviews", 403);
         assert_eq!(fixture.revoke("first").await.reason(), NOT_ASKED);
 
-        fixture.store.statuses.mark_webhook_called();
+        fixture.parts.statuses.mark_webhook_called();
         let status = fixture.revoke("second").await;
         assert!(status.is_enforced());
         assert!(

@@ -18,14 +18,14 @@ use gatepass_enforcement::clock::Clock;
 use gatepass_enforcement::kubernetes::clients::Clients;
 use gatepass_enforcement::kubernetes::failure::error_message;
 use gatepass_enforcement::kubernetes::lookup::get_if_exists;
-use gatepass_enforcement::revocations::{RevocationObject, STATUS_QUEUE_SIZE};
+use gatepass_enforcement::revocations::{RevocationObject, STATUS_QUEUE_SIZE, StatusQueue, View};
 use gatepass_transport::sync::lock;
 use kube::api::{Patch, PatchParams};
 use kube::core::response::reason::{CONFLICT, NOT_FOUND};
 use probing::Probes;
 use serde_json::Value;
 use tokio::sync::{Notify, mpsc};
-use tokio::task::yield_now;
+use tokio::task::{JoinSet, yield_now};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::lookalikes::Candidates;
@@ -34,12 +34,13 @@ use super::status::{ReplicaView, StatusUpdate};
 use super::superseded::SupersededVersions;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const FORGET_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Revocations that wait for a probe or for their delay, each with a time.
 type Queue = mpsc::Sender<(Instant, RevocationObject)>;
 
 /// Writes the status of revocations, from what this replica has seen.
-pub(crate) struct StatusReporter {
+pub struct StatusReporter {
     clients: Clients,
     revocations: Arc<RevocationCache>,
     clock: Clock,
@@ -55,7 +56,7 @@ pub(crate) struct StatusReporter {
 }
 
 impl StatusReporter {
-    pub(super) fn new(clients: &Clients, revocations: Arc<RevocationCache>, clock: Clock) -> Self {
+    pub(crate) fn new(clients: &Clients, revocations: Arc<RevocationCache>, clock: Clock) -> Self {
         Self {
             clients: clients.clone(),
             revocations,
@@ -71,7 +72,32 @@ impl StatusReporter {
         }
     }
 
-    pub(super) fn seen(&self) -> MutexGuard<'_, Seen> {
+    /// Runs `view`, and writes the status of the revocations that it reads. Returns only if a task
+    /// panics.
+    pub async fn run(self: Arc<Self>, view: Arc<View>) {
+        let reporter = Arc::clone(&self);
+        let (queue, receiver) =
+            StatusQueue::new(move |revocation| reporter.may_need_status(revocation));
+
+        // A status can compute for a long time, which must not delay the watch.
+        let mut tasks = JoinSet::new();
+        tasks.spawn(async move { self.write_statuses(receiver).await });
+
+        tokio::select! {
+            biased;
+            () = view.run(queue) => {}
+            _ = tasks.join_next() => {}
+        }
+    }
+
+    async fn forget_old_users(&self) {
+        loop {
+            sleep(FORGET_INTERVAL).await;
+            self.seen().forget_old((self.clock)());
+        }
+    }
+
+    fn seen(&self) -> MutexGuard<'_, Seen> {
         lock(&self.seen)
     }
 
@@ -182,7 +208,7 @@ impl StatusReporter {
     }
 
     /// Whether to check the status of a revocation from a list.
-    pub(super) fn may_need_status(&self, object: &RevocationObject) -> bool {
+    fn may_need_status(&self, object: &RevocationObject) -> bool {
         let Ok(revocation) = object.validate() else {
             return true;
         };
@@ -199,10 +225,7 @@ impl StatusReporter {
     }
 
     /// Updates the status of each queued revocation, and of each that is marked as outdated.
-    pub(super) async fn write_statuses(
-        &self,
-        mut queue: mpsc::Receiver<(Instant, RevocationObject)>,
-    ) {
+    async fn write_statuses(&self, mut queue: mpsc::Receiver<(Instant, RevocationObject)>) {
         // Delayed updates have their own queue, so that they do not hold up an update that a client
         // is waiting for.
         let (delayed_sender, mut delayed) = mpsc::channel(STATUS_QUEUE_SIZE);
@@ -228,7 +251,8 @@ impl StatusReporter {
             write_prompt,
             write_delayed,
             self.probe_forever(awaiting_probe, &delayed_sender),
-            self.write_outdated(&probe_sender)
+            self.write_outdated(&probe_sender),
+            self.forget_old_users()
         );
     }
 
@@ -336,7 +360,8 @@ impl StatusReporter {
         if !was_logged {
             tracing::warn!(
                 error = error_message(error),
-                "failed to update the status of revocations; they are still enforced"
+                "failed to update the status of revocations; they are enforced for their targets, \
+                 but until this is fixed, a new block does not follow a renamed account"
             );
         }
     }

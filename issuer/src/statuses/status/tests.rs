@@ -6,7 +6,7 @@ use gatepass_enforcement::kubernetes::fake::merge_status;
 
 use super::*;
 use crate::kubernetes::webhook_probe::ProbeFailure;
-use crate::store::seen::Sighting;
+use crate::statuses::seen::Sighting;
 
 const NOW: Timestamp = Timestamp::from_unix(1_790_000_000);
 const WEEK: i64 = 7 * 24 * 3600;

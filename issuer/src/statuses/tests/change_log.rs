@@ -1,28 +1,27 @@
-//! These tests go through the store, so that they also cover its calls to the change log.
+//! These tests go through the replica, so that they also cover its calls to the change log.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use gatepass_api::revocation::Target;
-use gatepass_core::policy::revocation::{Mode, RevocationCache};
 use gatepass_enforcement::audit::AuditLog;
 use gatepass_enforcement::kubernetes::fake::FakeApiServer;
-use gatepass_enforcement::revocations::RevocationRecorder;
+use gatepass_enforcement::revocations::{RevocationRecorder, Writer};
 use gatepass_enforcement::testing::MemorySink;
 use serde_json::{Value, json};
 use tokio::task::AbortHandle;
 
 use super::*;
 use crate::routes::tests::NOW;
-use crate::store::Store;
+use crate::statuses::tests::Parts;
 
 const SESSION: &str = "aaaaaaaaaaaaaaaaaaaaaaaaaa-bbbbbbbbbbbbbbbbbbbbbbbbbb";
-/// Long enough for the store to reconnect, list and write statuses.
+/// Long enough for the replica to reconnect, list and write statuses.
 const SETTLE_TIME: Duration = Duration::from_secs(20);
 
 struct Replica {
-    store: Arc<Store>,
+    parts: Parts,
     /// This replica's link to the API server.
     link: FakeApiServer,
     time: Arc<AtomicI64>,
@@ -38,18 +37,17 @@ impl Replica {
         let now = Arc::clone(&time);
         let clock: Clock = Arc::new(move || Timestamp::from_unix(now.load(Ordering::Relaxed)));
         let link = api_server.new_link();
-        let (_, cache) = RevocationCache::new(Mode::BestEffort);
-        let store = Arc::new(Store::new(&link.clients(&clock), cache.into(), clock));
-        store.statuses.mark_enforced();
+        let parts = Parts::new(&link.clients(&clock), clock);
+        parts.statuses.mark_enforced();
 
         let sink = MemorySink::default();
         let (audit, writer) = AuditLog::start(sink.clone()).unwrap();
-        let recorder = store.view.record_changes(audit, "cluster".into());
-        let watch = tokio::spawn(Arc::clone(&store).watch_forever()).abort_handle();
+        let recorder = parts.view.record_changes(audit, "cluster".into());
+        let watch = tokio::spawn(parts.run()).abort_handle();
         settle().await;
 
         Self {
-            store,
+            parts,
             link,
             time,
             watch,
@@ -68,7 +66,7 @@ impl Replica {
         settle().await;
     }
 
-    /// Stops the replica. The store still exists then, and must not keep the audit log open.
+    /// Stops the replica. Its view still exists then, and must not keep the audit log open.
     fn records(self) -> Vec<Value> {
         self.watch.abort();
         drop(self.recorder);
@@ -273,7 +271,10 @@ async fn records_the_removal_of_an_own_write_that_no_watch_delivered() {
 
     // The link works only for the write.
     replica.link.set_cut_off(false);
-    replica.store.writer.put(&name, &spec).await.unwrap();
+    Writer::new(Arc::clone(&replica.parts.view))
+        .put(&name, &spec)
+        .await
+        .unwrap();
     replica
         .miss(|| drop(api_server.state().delete(&name)))
         .await;
