@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use gatepass_api::revocation::status::Account;
 use gatepass_api::revocation::{Subject, Target};
+use gatepass_core::policy::revocation::accounts::{KnownAccounts, NamedAccount};
 use gatepass_core::timestamp::Timestamp;
 use gatepass_core::token::ids;
 
@@ -44,9 +45,8 @@ pub(super) struct Seen {
     started_at: Timestamp,
     /// Usernames, groups and UIDs. A subject ID is stored as the UID that it is by default.
     names: HashMap<Target, Name>,
-    /// The latest sighting of each user's account, by subject ID. Workloads are left out, because
-    /// several can share a subject.
-    accounts: HashMap<String, NamedAccount>,
+    /// Workloads are left out, because several can share a subject.
+    pub(super) accounts: KnownAccounts,
     /// The configured username and group prefixes, in lower case.
     prefixes: BTreeSet<String>,
     /// The identity providers that were trusted at the latest sighting.
@@ -62,13 +62,6 @@ pub(super) struct Seen {
 struct Name {
     last_issued: Timestamp,
     last_login: Timestamp,
-}
-
-#[derive(Debug)]
-pub(super) struct NamedAccount {
-    pub(super) username: String,
-    pub(super) issued_at: Timestamp,
-    pub(super) account: Account,
 }
 
 impl Seen {
@@ -114,31 +107,16 @@ impl Seen {
     }
 
     fn add_account(&mut self, subject_id: &str, sighting: &Sighting<'_>) -> bool {
-        let old = self.accounts.get(subject_id);
-        let seen = sighting.claims_time.to_rfc3339();
-        if old.is_some_and(|old| old.account.seen > seen) {
-            return false;
-        }
-
-        // Newer claims matter even with the same name, because another replica may have seen the
-        // account with another name in between.
-        let is_new = old.is_none_or(|old| {
-            (&*old.username, &*old.account.uid, &old.account.seen)
-                != (sighting.username, sighting.uid, &seen)
-        });
-
-        let account = NamedAccount {
+        self.accounts.add(NamedAccount {
             username: sighting.username.into(),
             issued_at: sighting.issued_at,
             account: Account {
                 provider: sighting.provider.into(),
                 subject_id: subject_id.into(),
                 uid: sighting.uid.into(),
-                seen,
+                seen: sighting.claims_time.to_rfc3339(),
             },
-        };
-        self.accounts.insert(subject_id.into(), account);
-        is_new
+        })
     }
 
     /// Remembers a session ID or a credential ID. Returns whether it is new.
@@ -152,8 +130,7 @@ impl Seen {
     pub(super) fn forget_old(&mut self, now: Timestamp) {
         self.names
             .retain(|_, name| now.since(name.last_issued) < MAX_AGE);
-        self.accounts
-            .retain(|_, account| now.since(account.issued_at) < MAX_AGE);
+        self.accounts.forget_idle_since(now - MAX_AGE);
     }
 
     pub(super) fn contains(&self, target: &Target) -> bool {
@@ -173,10 +150,6 @@ impl Seen {
                 .get(&Target::Uid(ids::subject_id(issuer, subject))),
             _ => self.names.get(target),
         }
-    }
-
-    pub(super) fn accounts(&self) -> impl Iterator<Item = &NamedAccount> {
-        self.accounts.values()
     }
 
     /// The known names that may be other spellings of `target`, or similar to it.

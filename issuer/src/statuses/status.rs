@@ -7,19 +7,19 @@
 
 use std::time::Duration;
 
-use gatepass_api::revocation::spread::ReportedAccount;
 use gatepass_api::revocation::status::{
     ACCEPTED, ACCOUNTS_REVOKED, Account, Condition, MAX_ACCOUNTS, OTHER_SPELLINGS, PROBE_FAILED,
     STREAMS_CLOSED, Status,
 };
 use gatepass_api::revocation::{CHECKED, NOT_ASKED, Target, UNKNOWN_NAME};
+use gatepass_core::policy::revocation::accounts::{AccountRule, Coverage};
 use gatepass_core::policy::revocation::{RevocationCache, ValidRevocation};
 use gatepass_core::timestamp::Timestamp;
 use gatepass_enforcement::revocations::RevocationObject;
 use serde_json::{Value, json};
 
 use super::lookalikes::Lookalikes;
-use super::seen::{NamedAccount, Seen};
+use super::seen::Seen;
 use crate::kubernetes::webhook_probe::{ProbeResult, REMEDY};
 
 /// How long a replica that knows nothing about the target waits before it writes the first status.
@@ -87,7 +87,7 @@ impl ReplicaView<'_> {
             Ok(revocation) => {
                 self.add_accounts(&mut draft, &revocation);
                 self.add_spellings(&mut draft, &revocation);
-                delay = self.accept(&mut draft, &revocation.spec().target);
+                delay = self.accept(&mut draft, &revocation);
                 self.add_probe_failure(&mut draft);
             }
             Err(problem) => {
@@ -122,7 +122,8 @@ impl ReplicaView<'_> {
     }
 
     /// Sets the `Accepted` condition, and returns how long to let other replicas write first.
-    fn accept(&self, draft: &mut StatusDraft<'_>, target: &Target) -> Duration {
+    fn accept(&self, draft: &mut StatusDraft<'_>, revocation: &ValidRevocation<'_>) -> Duration {
+        let target = &revocation.spec().target;
         let old = &draft.object.status;
         let mut delay = Duration::ZERO;
         let (reason, message) = if !old.is_enforced()
@@ -172,9 +173,8 @@ impl ReplicaView<'_> {
             return Duration::ZERO;
         }
 
-        // Let a replica that knows a reported account by another name say so first, or its user
-        // would be locked out for a moment.
-        if !draft.object.reported_accounts.is_empty() && draft.status.renamed_accounts.is_empty() {
+        let rule = self.account_rule(draft.object, revocation);
+        if rule.should_wait_for_others(&draft.status.renamed_accounts) {
             return delay.max(STAGGER);
         }
         delay
@@ -203,9 +203,10 @@ impl ReplicaView<'_> {
 
         // An account from another cluster that is not blocked here keeps access under its other
         // name.
+        let rule = self.account_rule(draft.object, revocation);
         let reported = draft.object.reported_accounts.iter();
         for skipped in reported.filter(|reported| !reported.is_among(&draft.status.accounts)) {
-            for seen in self.renamed(draft.object, skipped.account()) {
+            for seen in rule.other_names(skipped.account()) {
                 let other = Target::User(seen.username.clone());
                 added.retain(|(added, _)| *added != other);
                 added.push((other, seen.issued_at));
@@ -243,7 +244,9 @@ impl ReplicaView<'_> {
             return;
         }
 
-        let (accounts, renamed) = self.merge_accounts(draft.object, revocation);
+        let rule = self.account_rule(draft.object, revocation);
+        let Coverage { accounts, renamed } =
+            self.revocations.inspect(|view| rule.decide(view, self.now));
         if accounts.len() > MAX_ACCOUNTS {
             let message = format!(
                 "More than {MAX_ACCOUNTS} accounts were seen with this name, so the revocation \
@@ -253,7 +256,7 @@ impl ReplicaView<'_> {
             draft.set(ACCOUNTS_REVOKED, false, "TooManyAccounts", message);
             return;
         }
-        if accounts.iter().map(ids).eq(old.accounts.iter().map(ids)) && condition.is_some() {
+        if rule.is_stored(&accounts) && condition.is_some() {
             return;
         }
 
@@ -270,102 +273,25 @@ impl ReplicaView<'_> {
         draft.status.renamed_accounts = renamed;
     }
 
-    /// Combines the accounts in the status with those of this replica, of earlier revocations and
-    /// of other clusters. Returns those to revoke, and those that now have another name.
-    fn merge_accounts(
-        &self,
-        object: &RevocationObject,
-        revocation: &ValidRevocation<'_>,
-    ) -> (Vec<Account>, Vec<Account>) {
-        let own = self
-            .seen
-            .accounts()
-            .filter(|seen| match &revocation.spec().target {
-                Target::User(username) => seen.username == *username,
-                target => {
-                    seen.account.uid == target.value() && seen.account.subject_id != target.value()
-                }
-            });
-
-        let mut earlier = self
-            .revocations
-            .inspect(|view| view.earlier_accounts(&object.name, revocation, self.now));
-
-        // These accounts were revoked when this revocation was created, so no rename until then
-        // makes them bystanders.
-        for account in &mut earlier {
-            account.seen = object.created_at.unwrap_or(self.now).to_rfc3339();
+    fn account_rule<'a>(
+        &'a self,
+        object: &'a RevocationObject,
+        revocation: &'a ValidRevocation<'_>,
+    ) -> AccountRule<'a> {
+        AccountRule {
+            name: &object.name,
+            revocation,
+            created_at: object.created_at,
+            status: &object.status,
+            reported: &object.reported_accounts,
+            known: &self.seen.accounts,
+            webhook_providers: if self.is_direct {
+                &self.seen.providers
+            } else {
+                &[]
+            },
         }
-        let reported = object
-            .reported_accounts
-            .iter()
-            .map(ReportedAccount::account);
-        let others = object
-            .status
-            .accounts
-            .iter()
-            .chain(&earlier)
-            .chain(reported);
-
-        let mut accounts = latest(own.map(|seen| &seen.account).chain(others));
-        let mut renamed = object.status.renamed_accounts.clone();
-        for account in &accounts {
-            renamed.extend(self.renamed(object, account).map(|seen| Account {
-                seen: seen.account.seen.clone(),
-                ..account.clone()
-            }));
-        }
-        let mut renamed = latest(renamed.iter());
-        let last_seen = |list: &[Account], user: &Account| {
-            let sightings = list.iter().filter(|account| account.is_same_user(user));
-            sightings.map(|account| account.seen.clone()).max()
-        };
-
-        let all = accounts.clone();
-        accounts.retain(|account| last_seen(&all, account) >= last_seen(&renamed, account));
-        renamed.truncate(MAX_ACCOUNTS);
-        (accounts, renamed)
     }
-
-    /// The sightings of `account` with another name than the blocked one. Only a rename before the
-    /// revocation makes the account a bystander. A later one is what the block must follow.
-    fn renamed(
-        &self,
-        object: &RevocationObject,
-        account: &Account,
-    ) -> impl Iterator<Item = &NamedAccount> {
-        let is_reported = object
-            .reported_accounts
-            .iter()
-            .any(|reported| reported.account() == account);
-
-        // Another cluster can report any mixture of IDs, and the webhook cannot tell the trusted
-        // providers apart.
-        let ignores_provider = self.is_direct && self.seen.providers.contains(&account.provider);
-        let would_be_denied = move |other: &Account| {
-            (other.has_id(&account.uid) || other.has_id(&account.subject_id))
-                && (ignores_provider || other.provider == account.provider)
-        };
-
-        self.seen.accounts().filter(move |seen| {
-            matches!(object.target(), Some(Target::User(name)) if *name != seen.username)
-                && Some(seen.issued_at) <= object.created_at
-                && (seen.account.is_same_user(account)
-                    || is_reported && would_be_denied(&seen.account))
-        })
-    }
-}
-
-fn ids(account: &Account) -> (&str, &str) {
-    (&account.uid, &account.subject_id)
-}
-
-/// The latest sighting of each account, sorted by [`ids`].
-fn latest<'a>(accounts: impl Iterator<Item = &'a Account>) -> Vec<Account> {
-    let mut accounts: Vec<_> = accounts.cloned().collect();
-    accounts.sort_by(|a, b| ids(a).cmp(&ids(b)).then(b.seen.cmp(&a.seen)));
-    accounts.dedup_by(|a, b| ids(a) == ids(b));
-    accounts
 }
 
 impl StatusDraft<'_> {
@@ -408,7 +334,6 @@ impl StatusDraft<'_> {
     }
 
     fn into_patch(mut self) -> Value {
-        // Some 0.1.0 plugins show only the first condition.
         let conditions = &mut self.status.conditions;
         conditions.sort_by_key(|condition| condition.kind != ACCEPTED);
         // A null removes the field.

@@ -6,6 +6,7 @@
 //! issue time, so it also denies a certificate that a replica signed just before it received the
 //! revocation.
 
+pub mod accounts;
 mod cache;
 mod view;
 
