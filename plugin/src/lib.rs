@@ -198,7 +198,7 @@ fn run(command: Command, env: &Environment, out: &mut impl Write) -> Result<(), 
         // a problem with either cannot block an urgent revocation.
         Command::Revoke(args) => revocation::revoke(&args, env, &SystemClock, ui, out),
         Command::Who(args) => who::who(&args, ui, out),
-        Command::Unrevoke(args) => revocation::unrevoke(&args),
+        Command::Unrevoke(args) => revocation::unrevoke(&args, out),
         Command::Revocations(args) => revocation::revocations(&args, &SystemClock, out),
 
         Command::BreakGlass { command } => {

@@ -1,5 +1,6 @@
 //! The Kubernetes object `Revocation` (`deploy/chart/crds/revocations.yaml`).
 
+pub mod lift;
 mod reported;
 pub mod spread;
 pub mod status;
@@ -19,6 +20,9 @@ pub const KIND: &str = "Revocation";
 pub const PLURAL: &str = "revocations";
 /// To allow for clock skew, logins up to this many seconds after `loggedInBefore` are also denied.
 pub const LOGIN_LEEWAY: i64 = 60;
+/// The longest session that an issuer can allow, in seconds. A revocation of earlier logins need
+/// not last longer.
+pub const MAX_SESSION_SECONDS: u64 = 30 * 24 * 3600;
 /// The reason of the `Accepted` status condition if the revocation is in effect, but no replica has
 /// seen its target, which may be misspelled. The condition's message has the details.
 pub const UNKNOWN_NAME: &str = "UnknownName";
@@ -86,7 +90,8 @@ pub struct RevocationSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
     /// When the revocation expires and is deleted, RFC 3339. If absent, it never expires, except
-    /// that the revocation of a session expires after the maximum possible session lifetime.
+    /// that the revocation of a session expires after [`MAX_SESSION_SECONDS`]. An expired block
+    /// still denies the logins from before its expiry, and is deleted that much later.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<String>,
 }

@@ -27,7 +27,7 @@ const TARGET_ARGS: [&str; 7] = [
 pub struct RevokeArgs {
     #[command(flatten)]
     pub target: RevocationTargetArgs,
-    /// Also block new logins until the revocation expires or is undone
+    /// Also block new logins, until `unrevoke` lifts the block or --for ends it
     #[arg(long, conflicts_with_all = ["session", "credential_id", "certificate"])]
     pub block: bool,
     /// Also block this account at the identity provider, so that the user cannot escape the block
@@ -41,7 +41,7 @@ pub struct RevokeArgs {
     )]
     pub accounts: Vec<ReportedAccount>,
     /// How long the revocation lasts, such as 12h, 7d or 1d12h [default: 30d; for a session, until
-    /// it expires; for a certificate, until undone]
+    /// it expires; for a block or a certificate, until undone]
     #[arg(long = "for", value_name = "DURATION", value_parser = duration::parse)]
     pub duration: Option<Duration>,
     /// Reason to show to the user; visible to anyone who can list revocations
@@ -94,7 +94,8 @@ To undo a revocation: kubectl gatepass unrevoke NAME";
 
 #[derive(Clone, Debug, Args)]
 #[command(
-    group = ArgGroup::new("target").args(TARGET_ARGS).arg("names").required(true).multiple(false)
+    group = ArgGroup::new("target").args(TARGET_ARGS).arg("names").required(true).multiple(false),
+    after_long_help = UNREVOKE_HELP
 )]
 pub struct UnrevokeArgs {
     /// Names of the revocations to delete, as listed by `kubectl gatepass revocations`
@@ -118,6 +119,11 @@ pub struct UnrevokeArgs {
     #[command(flatten)]
     pub connection: ConnectionArgs,
 }
+
+const UNREVOKE_HELP: &str = "\
+Lifting a block lets in only new logins, so a stolen laptop stays out. To that end, this command
+replaces the block with revocations whose names start with `lifted-`. If the block was a mistake,
+delete those by name too, with the command that it prints.";
 
 #[derive(Clone, Debug, Args)]
 pub struct WhoArgs {

@@ -8,6 +8,7 @@
 mod certificate;
 mod deletion;
 pub mod fleet;
+mod lift;
 mod overview;
 mod own_session;
 mod report;
@@ -24,7 +25,7 @@ use gatepass_api::revocation::status::Status;
 use gatepass_api::revocation::verdict::{
     AccountReport, CONFIRMATION_TIMEOUT, Report, SETTLE_TIME, Verdict,
 };
-use gatepass_api::revocation::{Revocation, RevocationSpec, Subject, Target};
+use gatepass_api::revocation::{MAX_SESSION_SECONDS, Revocation, RevocationSpec, Subject, Target};
 use gatepass_client::config::settings::Environment;
 use gatepass_client::error::{CommandError, Error, with_hint};
 use gatepass_client::keys::random;
@@ -45,8 +46,8 @@ use crate::kubernetes::kubectl::{self, Failure, KubectlError, Show};
 use crate::screen::Footnotes;
 
 const RESOURCE: &str = "revocations.gatepass.dev";
-/// Default duration of a user or group revocation.
-const DEFAULT_DURATION: Duration = Duration::days(30);
+/// How long a revocation of earlier logins lasts by default.
+const MAX_SESSION_AGE: Duration = Duration::seconds(MAX_SESSION_SECONDS.cast_signed());
 
 #[derive(Debug, thiserror::Error)]
 pub enum RevocationError {
@@ -72,6 +73,8 @@ pub enum RevocationError {
     NothingMatches,
     #[error("these revocations still exist, and remain in effect: {}", Escaped(.0))]
     NotDeleted(String),
+    #[error("nothing was deleted: cannot read the API server's response in kubectl's output")]
+    UnreadableOutput,
     #[error("nothing was deleted: {0}")]
     MistypedTarget(String),
     #[error("{path} contains no client certificate in PEM format", path = .0.display())]
@@ -150,6 +153,7 @@ impl CommandError for RevocationError {
             }
             Self::Kubectl(failure) => failure.hint()?.into(),
             Self::Refused(_)
+            | Self::UnreadableOutput
             | Self::NoCertificate(_)
             | Self::DamagedCertificate { .. }
             | Self::File { .. } => return None,
@@ -389,13 +393,14 @@ pub fn build_revocation(
     target: &Target,
     now: OffsetDateTime,
 ) -> Result<Revocation, Error> {
-    // Without `--for`, session and certificate revocations get no expiry time. The issuer already
-    // enforces the session's own expiry, and a certificate may come from another CA and be valid
-    // for years.
+    // Without `--for`, a block lasts until it is lifted. Session and certificate revocations get no
+    // expiry time either. The issuer already enforces the session's own expiry, and a certificate
+    // may come from another CA and be valid for years.
     let lifetime = match target {
+        _ if command.block => command.duration,
         Target::Session(_) | Target::CredentialId(_) => command.duration,
         Target::User(_) | Target::Subject(_) | Target::Uid(_) | Target::Group(_) => {
-            command.duration.or(Some(DEFAULT_DURATION))
+            command.duration.or(Some(MAX_SESSION_AGE))
         }
     };
     let expiry = lifetime.map(|lifetime| now.saturating_add(lifetime).truncate_to_second());
@@ -410,9 +415,13 @@ pub fn build_revocation(
         expires_at: expiry.and_then(|expiry| expiry.format(&Rfc3339).ok()),
     };
 
-    let random: [u8; 5] = random()?;
-    let name = format!("{}-{}", target.kind(), BASE32_NOPAD.encode(&random)).to_lowercase();
+    let name = format!("{}-{}", target.kind().to_lowercase(), random_suffix()?);
     Ok(Revocation::new(name, spec))
+}
+
+fn random_suffix() -> Result<String, Error> {
+    let random: [u8; 5] = random()?;
+    Ok(BASE32_NOPAD.encode(&random).to_lowercase())
 }
 
 fn write_temp_file(document: &str) -> Result<tempfile::NamedTempFile, RevocationError> {
@@ -490,11 +499,18 @@ mod tests {
             );
             assert!(!spec.block_issuance && spec.logged_in_before.is_none());
         }
-        assert!(
-            spec_from_args(&["--user=alice", "--block"])
-                .unwrap()
-                .block_issuance
-        );
+    }
+
+    #[test]
+    fn block_expires_only_with_the_for_flag() {
+        for target in ["--user=alice", "--group=dev", "--uid=u"] {
+            let spec = spec_from_args(&[target, "--block"]).unwrap();
+            assert!(spec.block_issuance);
+            assert_eq!(spec.expires_at, None);
+
+            let spec = spec_from_args(&[target, "--block", "--for=1h"]).unwrap();
+            assert_eq!(spec.expires_at.unwrap(), "2026-11-22T01:00:00Z");
+        }
     }
 
     #[test]

@@ -14,13 +14,15 @@ use std::time::Duration;
 
 pub use cache::{CacheWriter, MAX_VIEW_AGE, Mode, RevocationCache, StaleView};
 use gatepass_api::revocation::status::Account;
-use gatepass_api::revocation::{MAX_REASON, RevocationSpec, Target, TargetError};
+use gatepass_api::revocation::{
+    MAX_REASON, MAX_SESSION_SECONDS, RevocationSpec, Target, TargetError,
+};
 pub use view::{Denial, IssuanceDenial, LoginSession, Principal, RevocationView};
 
 use crate::timestamp::Timestamp;
 
 /// The maximum configurable `session.maxAge`.
-const MAX_SESSION_AGE: Duration = Duration::from_hours(30 * 24);
+const MAX_SESSION_AGE: Duration = Duration::from_secs(MAX_SESSION_SECONDS);
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SpecError {
@@ -122,6 +124,26 @@ impl<'a> ValidRevocation<'a> {
 
     pub fn is_expired(&self, now: Timestamp) -> bool {
         self.expires_at.is_some_and(|end| end <= now)
+    }
+
+    /// When a block ends. The logins from before then stay denied for as long as they can last.
+    /// `None` unless this is a block that expires after it begins.
+    fn block_end(&self) -> Option<Timestamp> {
+        self.expires_at
+            .filter(|end| self.spec.block_issuance && *end > self.logged_in_before)
+    }
+
+    /// When the revocation denies nothing any longer.
+    fn obsolete_at(&self) -> Timestamp {
+        match self.block_end() {
+            Some(end) => end + MAX_SESSION_AGE,
+            None => self.expires_at.unwrap_or(Timestamp::MAX),
+        }
+    }
+
+    /// Whether the revocation can be deleted without giving any user access.
+    pub fn is_obsolete(&self, now: Timestamp) -> bool {
+        self.obsolete_at() <= now
     }
 
     /// The latest login time that is denied, before the leeway for clock skew is added.

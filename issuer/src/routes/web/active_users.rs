@@ -16,7 +16,7 @@ use axum::http::{HeaderValue, Method, StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
 use gatepass_api::path;
 use gatepass_api::revocation::verdict::{AccountReport, Verdict};
-use gatepass_api::revocation::{API_VERSION, KIND, RevocationSpec, Target};
+use gatepass_api::revocation::{API_VERSION, KIND, MAX_SESSION_SECONDS, RevocationSpec, Target};
 use gatepass_enforcement::gateway::{CredentialSource, Rejection};
 use gatepass_escape::{argument, check_typed_name};
 use gatepass_transport::upload::Upload;
@@ -28,8 +28,8 @@ use crate::routes::page::{Link, html_page};
 use crate::routes::replicas;
 
 const REVOCATIONS_URI: &str = "/apis/gatepass.dev/v1alpha1/revocations?limit=1";
-/// Lifetime of a revocation, the same as with `kubectl gatepass revoke`.
-const REVOCATION_TTL: Duration = Duration::from_hours(30 * 24);
+/// The lifetime of a revocation that is not a block, the same as with `kubectl gatepass revoke`.
+const REVOCATION_TTL: Duration = Duration::from_secs(MAX_SESSION_SECONDS);
 const NOT_REVOKED_TITLE: &str = "Access was not revoked";
 
 /// Returns HTML to browsers and JSON to kubectl.
@@ -78,12 +78,13 @@ pub(super) async fn revoke(
     let user = browser.field("user");
     let is_typed = !browser.field("typed").is_empty();
     let user = if is_typed { user.trim() } else { &user };
+    let is_block = !browser.field("block").is_empty();
     let spec = RevocationSpec {
         target: Target::User(user.into()),
         logged_in_before: None,
-        block_issuance: !browser.field("block").is_empty(),
+        block_issuance: is_block,
         reason: Some(format!("ended by {}", operator.identity().username)),
-        expires_at: Some((browser.now() + REVOCATION_TTL).to_rfc3339()),
+        expires_at: (!is_block).then(|| (browser.now() + REVOCATION_TTL).to_rfc3339()),
     };
 
     let refuse = |why| not_revoked(StatusCode::BAD_REQUEST, why);

@@ -125,6 +125,9 @@ struct RejectedLogin {
     /// clock.
     #[serde(default, with = "seconds")]
     login_after: Option<OffsetDateTime>,
+    /// Whether the rejection named no time after which a login would succeed, as during a block.
+    #[serde(default)]
+    is_open_ended: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -211,8 +214,11 @@ impl Attempts {
         // succeed. But if the issuer has since moved `login_after` forward, it may do so after
         // every login, and no login would ever succeed.
         let was_early = login_after.is_some() && login_after <= rejected.login_after;
+        let is_block_lifted = login_after.is_some() && rejected.is_open_ended;
+
         rejected.login == session.fingerprint()
             && !was_early
+            && !is_block_lifted
             && self.is_within(REJECTED_LOGIN_MAX_AGE, rejected.at)
     }
 
@@ -283,6 +289,7 @@ impl Attempts {
                 at: self.now,
                 login: session.fingerprint(),
                 login_after: if is_first { login_after } else { None },
+                is_open_ended: login_after.is_none(),
             });
         });
     }

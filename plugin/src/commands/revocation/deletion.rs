@@ -1,16 +1,20 @@
-//! `unrevoke`: deletes revocations, and confirms that they are gone.
+//! `unrevoke`: replaces blocks, deletes revocations, and confirms that they are gone.
 
+use std::io::Write;
 use std::time::Duration;
 
-use gatepass_api::revocation::Target;
 use gatepass_api::revocation::spread::companion_name;
+use gatepass_api::revocation::{KIND, Revocation, Target};
 use gatepass_client::error::Error;
 use gatepass_client::os::runtime::block_on;
+use gatepass_terminal::Screen;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use super::{RESOURCE, RevocationError, targets, typed};
+use super::lift::{self, Replacements, name_of};
+use super::{RESOURCE, RevocationError, targets, typed, write_temp_file};
 use crate::cli::{ConnectionArgs, UnrevokeArgs};
+use crate::command_line::CommandLine;
 use crate::kubernetes::kubectl::{self, Failure, KubectlError, Show};
 
 /// How long a finalizer may keep a deleted revocation.
@@ -18,12 +22,8 @@ const FINALIZER_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Deletes the named revocations, or all revocations of one target.
-pub fn unrevoke(command: &UnrevokeArgs) -> Result<(), Error> {
+pub fn unrevoke(command: &UnrevokeArgs, out: &mut impl Write) -> Result<(), Error> {
     let connection = &command.connection;
-    let names = match command.names.as_slice() {
-        [] => find_revocation_names(&targets(&command.target)?, connection)?,
-        names => names.to_vec(),
-    };
     // A block in several clusters may have left a second revocation here, which would keep the user
     // out.
     let companions: Vec<_> = command
@@ -31,6 +31,21 @@ pub fn unrevoke(command: &UnrevokeArgs) -> Result<(), Error> {
         .iter()
         .map(|name| companion_name(name))
         .collect();
+
+    let mut names = command.names.clone();
+    let objects = if names.is_empty() {
+        let objects = find_by_target(&targets(&command.target)?, connection)?;
+        names.extend(objects.iter().map(|object| name_of(object).to_owned()));
+        objects
+    } else {
+        get(&[&*companions, &names].concat(), connection)?
+    };
+
+    let mut replacement_names = Vec::new();
+    if let Some(replacements) = Replacements::new(&lift::new_name()?, &objects) {
+        replacement_names = replace(&replacements, connection)?;
+        block_on(async { sleep(lift::RESOLUTION).await })?;
+    }
 
     let deletion = async {
         if !companions.is_empty() {
@@ -52,7 +67,39 @@ pub fn unrevoke(command: &UnrevokeArgs) -> Result<(), Error> {
     if !remaining.is_empty() {
         return Err(RevocationError::NotDeleted(remaining.join(", ")).into());
     }
-    Ok(())
+    if replacement_names.is_empty() {
+        return Ok(());
+    }
+
+    let undo = CommandLine::new("unrevoke")
+        .arguments(&replacement_names)
+        .with_connection(connection);
+    let text = lift::describe(&undo);
+    let text = Screen::stdout().map_or(text.clone(), |screen| screen.wrap_message(&text));
+    writeln!(out, "{text}").map_err(Error::Output)
+}
+
+/// Creates the replacements, and returns their names.
+fn replace(
+    replacements: &Replacements,
+    connection: &ConnectionArgs,
+) -> Result<Vec<String>, RevocationError> {
+    let create = |revocations: &[Revocation], flags: &[&str]| {
+        let objects: Vec<_> = revocations.iter().map(|it| json!(it).to_string()).collect();
+        let file = write_temp_file(&objects.join("\n"))?;
+        let path = file.path().to_string_lossy();
+        let args = [&["create", "--validate=strict", "-f", &path], flags].concat();
+        Ok::<_, RevocationError>(kubectl::run(connection, &args, Show::Messages)?)
+    };
+
+    let probe = [replacements.clock_probe()];
+    let stdout = create(&probe, &["--dry-run=server", "--output=json"])?;
+    let revocations = kubectl::find_json(&stdout, |object| object["kind"] == KIND)
+        .and_then(|probe| replacements.build(&probe))
+        .ok_or(RevocationError::UnreadableOutput)?;
+
+    create(&revocations, &[])?;
+    Ok(revocations.into_iter().map(|it| it.metadata.name).collect())
 }
 
 /// Waits for the finalizers of deleted revocations, and returns the names that remain.
@@ -114,26 +161,37 @@ async fn delete(
     }
 }
 
-fn find_revocation_names(
+fn find_by_target(
     targets: &[Target],
     connection: &ConnectionArgs,
-) -> Result<Vec<String>, RevocationError> {
-    let get = ["get", RESOURCE, "--output=json"];
-    let stdout = kubectl::run(connection, &get, Show::Messages)?;
-    let list: Value = serde_json::from_slice(&stdout).unwrap_or_default();
+) -> Result<Vec<Value>, RevocationError> {
+    let mut objects = get(&[], connection)?;
+    objects.retain(|object| lift::has_target(object, targets));
 
-    let wanted: Vec<_> = targets.iter().map(|target| json!(target)).collect();
-    let items = list["items"].as_array().into_iter().flatten();
-    let names: Vec<_> = items
-        .filter(|item| wanted.contains(&item["spec"]["target"]))
-        .filter_map(|item| item["metadata"]["name"].as_str().map(str::to_owned))
-        .collect();
-
-    if names.is_empty() {
+    if objects.is_empty() {
         typed::check_targets(targets).map_err(RevocationError::MistypedTarget)?;
         return Err(RevocationError::NothingMatches);
     }
-    Ok(names)
+    Ok(objects)
+}
+
+/// Reads those of the named revocations that exist, or all revocations if there is no name.
+fn get(names: &[String], connection: &ConnectionArgs) -> Result<Vec<Value>, RevocationError> {
+    let mut args = vec!["get", RESOURCE, "--output=json"];
+    if !names.is_empty() {
+        args.extend(["--ignore-not-found", "--"]);
+        args.extend(names.iter().map(String::as_str));
+    }
+
+    let stdout = kubectl::run(connection, &args, Show::Messages)?;
+    if stdout.is_empty() {
+        return Ok(Vec::new());
+    }
+
+    // A block must never be deleted unread, because it would then have no replacement.
+    let list = kubectl::find_json(&stdout, |list| list["items"].is_array());
+    let list = list.and_then(|mut list| serde_json::from_value(list["items"].take()).ok());
+    list.ok_or(RevocationError::UnreadableOutput)
 }
 
 #[cfg(test)]

@@ -47,6 +47,9 @@ const MAX_POLL_INTERVAL: Duration = Duration::from_millis(500);
 #[serde(rename_all = "camelCase")]
 struct AffectedRevocations {
     revocations: Vec<String>,
+    /// The revocations that `unrevoke` created in the place of blocks.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    replacements: Vec<String>,
     /// `UnknownName` if the cluster has not seen the target.
     #[serde(skip_serializing_if = "Option::is_none")]
     warning: Option<&'static str>,

@@ -9,6 +9,7 @@ use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 use time::{Duration, OffsetDateTime};
 
+use super::lift::{is_block, is_replacement, name_of};
 use crate::output::cell;
 
 const TITLES: [&str; 6] = ["NAME", "TARGET", "BLOCK", "EXPIRES", "STATUS", "REASON"];
@@ -30,7 +31,8 @@ fn pruned_items<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Value>
     Ok(items.into_iter().map(|item| item.0).collect())
 }
 
-/// Lists blocks first, and only counts logouts. In a fleet, each object has its cluster's name.
+/// Lists blocks first, and only sums up logouts and lifted blocks. In a fleet, each object has its
+/// cluster's name.
 pub(super) fn render<'a>(
     objects: impl Iterator<Item = (Option<String>, &'a Value)>,
     now: OffsetDateTime,
@@ -38,6 +40,8 @@ pub(super) fn render<'a>(
 ) -> String {
     let (logouts, mut listed): (Vec<_>, Vec<_>) =
         objects.partition(|(_, object)| is_logout(object));
+    let has_lifted = listed.iter().any(|(_, object)| is_replacement(object));
+    listed.retain(|(_, object)| !is_replacement(object));
     listed.sort_by_key(|(_, object)| !is_block(object));
 
     let is_fleet = listed.iter().any(|(cluster, _)| cluster.is_some());
@@ -47,8 +51,13 @@ pub(super) fn render<'a>(
         .map(|(cluster, object)| row(cluster, object, now, screen))
         .collect();
 
+    let mut footer = String::new();
+    if has_lifted {
+        footer += "Blocks were lifted recently. The logins from before that stay revoked.\n";
+    }
     let hint = "For the whole table, add -o wide.";
-    let footer = match logouts.len() {
+    footer += &match logouts.len() {
+        0 if has_lifted => format!("{hint}\n"),
         0 if rows.is_empty() => "No revocations found.\n".to_owned(),
         0 => String::new(),
         1 => format!("1 logout is not shown. {hint}\n"),
@@ -60,12 +69,8 @@ pub(super) fn render<'a>(
     screen.table(&titles, &rows, GAP) + &footer
 }
 
-fn is_block(object: &Value) -> bool {
-    object["spec"]["blockIssuance"] == true
-}
-
 fn is_logout(object: &Value) -> bool {
-    let name = object["metadata"]["name"].as_str().unwrap_or_default();
+    let name = name_of(object);
     !is_block(object) && LOGOUT_PREFIXES.iter().any(|start| name.starts_with(start))
 }
 
@@ -95,7 +100,7 @@ fn row(
     };
 
     let cells = [
-        cell(object["metadata"]["name"].as_str().unwrap_or_default()),
+        cell(name_of(object)),
         cell(target),
         cell(if is_block(object) { "yes" } else { "no" }),
         cell(expiry.unwrap_or_default()),
@@ -161,6 +166,16 @@ mod tests {
           REASON: laptop stolen at the airport, ticket 4711
         group-a        group dev  no     -        unconfirmed  -
         2 logouts are not shown. For the whole table, add -o wide.
+        ");
+    }
+
+    #[test]
+    fn sums_up_lifted_blocks() {
+        let objects = [object("lifted-a-1", &json!({"user": "bob"}), false, "")];
+
+        insta::assert_snapshot!(table(None, &objects, 80), @"
+        Blocks were lifted recently. The logins from before that stay revoked.
+        For the whole table, add -o wide.
         ");
     }
 

@@ -3,7 +3,7 @@
 use gatepass_api::revocation::{Revocation, Target};
 use gatepass_client::os::clock::from_rfc3339;
 
-use super::{DEFAULT_DURATION, report};
+use super::report;
 use crate::cli::RevokeArgs;
 use crate::output::{in_words, time_of_day};
 
@@ -20,15 +20,15 @@ pub(super) fn describe(
     lines.extend(remaining_access.into_iter().map(str::to_owned));
 
     if command.block
+        && let Some(duration) = command.duration
         && let Some(expiry) = revocation.spec.expires_at.as_deref().and_then(from_rfc3339)
     {
         lines.push(format!(
             "The block ends in {}, on {} at {}.",
-            in_words(command.duration.unwrap_or(DEFAULT_DURATION)),
+            in_words(duration),
             expiry.date(),
             time_of_day(expiry)
         ));
-        lines.push("For a longer block, repeat the command with `--for DURATION`.".into());
     }
 
     lines.extend_from_slice(notes);
@@ -61,8 +61,6 @@ mod tests {
         insta::assert_snapshot!(summary("--block"), @"
         In effect.
           New logins are blocked.
-          The block ends in 30 days, on 2027-01-31 at 09:30 UTC.
-          For a longer block, repeat the command with `--for DURATION`.
         ");
         assert!(summary("--block --for=2h").contains("in 2 hours, on 2027-01-01 at 11:30 UTC"));
         assert!(!summary("--for=2h").contains("block ends"));

@@ -122,10 +122,10 @@ impl RevocationCache {
         read(&self.state().view)
     }
 
-    pub fn expired_names(&self, now: Timestamp) -> Vec<String> {
+    pub fn obsolete_names(&self, now: Timestamp) -> Vec<String> {
         self.state()
             .view
-            .expired_names(now)
+            .obsolete_names(now)
             .map(str::to_owned)
             .collect()
     }

@@ -56,6 +56,9 @@ struct DenyRule {
     name: Box<str>,
     denied_logins: Logins,
     expires_at: Timestamp,
+    /// Later than `expires_at` only for a block, which until then denies the logins from before its
+    /// end.
+    obsolete_at: Timestamp,
     reason: Option<Box<str>>,
     /// The identity provider, if this is the rule for an account. Two providers may give their
     /// users the same UID.
@@ -68,6 +71,9 @@ enum Logins {
     UpTo(Timestamp),
     OfSession,
     All,
+    /// Logins up to the end of a block. In direct mode, a credential without a known login time is
+    /// not denied, because its user could not log in again.
+    UpToEndOfBlock(Timestamp),
 }
 
 impl DenyRule {
@@ -81,6 +87,7 @@ impl DenyRule {
                 _ => Logins::UpTo(revocation.logged_in_before.add_seconds(LOGIN_LEEWAY)),
             },
             expires_at: revocation.expires_at.unwrap_or(Timestamp::MAX),
+            obsolete_at: revocation.obsolete_at(),
             // Treat an empty reason as absent, so that the denial message does not end with a
             // colon.
             reason: spec
@@ -100,11 +107,22 @@ impl DenyRule {
         }
     }
 
+    /// The logins that the rule denies at `now`, if any.
+    fn logins_at(&self, now: Timestamp) -> Option<Logins> {
+        if now < self.expires_at {
+            return Some(self.denied_logins);
+        }
+        (now < self.obsolete_at).then_some(Logins::UpToEndOfBlock(self.expires_at))
+    }
+}
+
+impl Logins {
     /// `login_time` is `None` if the credential's login time is not known.
-    fn denies(&self, login_time: Option<Timestamp>) -> bool {
-        match self.denied_logins {
-            Logins::UpTo(cutoff) => login_time.is_none_or(|time| time <= cutoff),
-            Logins::OfSession | Logins::All => true,
+    fn contains(self, login_time: Option<Timestamp>) -> bool {
+        match self {
+            Self::UpTo(cutoff) => login_time.is_none_or(|time| time <= cutoff),
+            Self::UpToEndOfBlock(end) => login_time.is_some_and(|time| time <= end),
+            Self::OfSession | Self::All => true,
         }
     }
 }
@@ -249,10 +267,10 @@ impl RevocationView {
         was_removed
     }
 
-    pub fn expired_names(&self, now: Timestamp) -> impl Iterator<Item = &str> {
+    pub fn obsolete_names(&self, now: Timestamp) -> impl Iterator<Item = &str> {
         let rules = self.rules.values().flat_map(BTreeMap::values).flatten();
-        let expired = rules.filter(|rule| rule.expires_at <= now);
-        expired
+        let obsolete = rules.filter(|rule| rule.obsolete_at <= now);
+        obsolete
             .map(|rule| &*rule.name)
             .collect::<BTreeSet<_>>()
             .into_iter()
@@ -297,7 +315,9 @@ impl RevocationView {
         let (kind, key) = index_key(target);
         self.unexpired_rules(kind, &key, now)
             .filter(|rule| matches!(rule.denied_logins, Logins::All) || !other.spec.block_issuance)
-            .any(|rule| rule.denies(Some(login_time)) && rule.expires_at >= min_expiry)
+            .any(|rule| {
+                rule.denied_logins.contains(Some(login_time)) && rule.expires_at >= min_expiry
+            })
     }
 
     /// The number of revoked session IDs that start with `prefix`. An expired revocation is counted
@@ -331,11 +351,9 @@ impl RevocationView {
         is_trusted: impl Fn(&str) -> bool,
         now: Timestamp,
     ) -> Option<Denial> {
-        let login_time = principal.login.map(|login| login.time);
-        self.rules_targeting(principal, now)
-            .filter(|(_, rule)| rule.provider.as_deref().is_none_or(&is_trusted))
-            .find(|(_, rule)| rule.denies(login_time))
-            .map(|(kind, rule)| denial(kind, rule))
+        self.rules_denying(principal, now)
+            .find(|(_, rule, _)| rule.provider.as_deref().is_none_or(&is_trusted))
+            .map(|(kind, rule, _)| denial(kind, rule))
     }
 
     /// Why this principal is refused a new certificate; `None` if no revocation applies.
@@ -345,12 +363,11 @@ impl RevocationView {
         now: Timestamp,
     ) -> Option<IssuanceDenial> {
         let login_time = principal.login.map(|login| login.time);
-        self.rules_targeting(principal, now)
-            .filter(|(_, rule)| rule.denies(login_time))
-            .map(|(_, rule)| IssuanceDenial {
+        self.rules_denying(principal, now)
+            .map(|(_, rule, logins)| IssuanceDenial {
                 reason: rule.reason.as_deref().map(str::to_owned),
-                login_after: match rule.denied_logins {
-                    Logins::UpTo(cutoff) => Some(cutoff),
+                login_after: match logins {
+                    Logins::UpTo(cutoff) | Logins::UpToEndOfBlock(cutoff) => Some(cutoff),
                     // A new login starts a different session, which is not revoked.
                     Logins::OfSession => login_time,
                     Logins::All => None,
@@ -360,21 +377,24 @@ impl RevocationView {
             .max_by_key(|denial| denial.login_after.unwrap_or(Timestamp::MAX))
     }
 
-    /// All unexpired revocations that target this principal, each with the kind of its target.
-    fn rules_targeting<'a>(
+    /// All rules that deny this principal, each with the kind of its target and the logins that it
+    /// denies now.
+    fn rules_denying<'a>(
         &'a self,
         principal: &Principal<'a>,
         now: Timestamp,
-    ) -> impl Iterator<Item = (Kind, &'a DenyRule)> {
+    ) -> impl Iterator<Item = (Kind, &'a DenyRule, Logins)> {
         let principal = *principal;
         let provider = principal.login.and_then(|login| login.provider);
+        let login_time = principal.login.map(|login| login.time);
 
         self.rules.keys().flat_map(move |&kind| {
             let keys = principal.keys(kind);
-            let rules = keys.flat_map(move |key| self.unexpired_rules(kind, key, now));
+            let rules = keys.flat_map(move |key| self.rules_for(kind, key));
             rules
                 .filter(move |rule| rule.applies_at(provider))
-                .map(move |rule| (kind, rule))
+                .filter_map(move |rule| Some((kind, rule, rule.logins_at(now)?)))
+                .filter(move |(_, _, logins)| logins.contains(login_time))
         })
     }
 
@@ -384,11 +404,13 @@ impl RevocationView {
         key: &str,
         now: Timestamp,
     ) -> impl Iterator<Item = &DenyRule> {
-        let rules = self.rules.get(&kind).and_then(|rules| rules.get(key));
-        rules
-            .into_iter()
-            .flatten()
+        self.rules_for(kind, key)
             .filter(move |rule| now < rule.expires_at)
+    }
+
+    fn rules_for(&self, kind: Kind, key: &str) -> impl Iterator<Item = &DenyRule> {
+        let rules = self.rules.get(&kind).and_then(|rules| rules.get(key));
+        rules.into_iter().flatten()
     }
 }
 

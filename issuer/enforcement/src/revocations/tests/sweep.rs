@@ -108,3 +108,20 @@ async fn sweep_requires_agreeing_clocks() {
     assert!(matches!(error, SweepError::MissingDate), "{error}");
     assert_eq!(stored_names(&fixture), ["r"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn sweep_keeps_an_expired_block_until_the_logins_that_it_denies_have_expired() {
+    let fixture = Fixture::new();
+    let end = NOW.add_seconds(60);
+    let spec =
+        json!({"target": {"user": "a"}, "blockIssuance": true, "expiresAt": end.to_rfc3339()});
+    fixture.insert("block", spec);
+    list_once(&fixture).await;
+
+    for (seconds, count) in [(0, 1), (30 * 24 * 3600 - 1, 1), (30 * 24 * 3600, 0)] {
+        let now = end.add_seconds(seconds).to_unix();
+        fixture.time.store(now, Ordering::SeqCst);
+        fixture.view.sweep().await.unwrap();
+        assert_eq!(stored_names(&fixture).len(), count, "after {seconds} s");
+    }
+}

@@ -10,7 +10,7 @@ use crate::kubernetes::lookup::get_if_exists;
 use crate::kubernetes::server_time::{SweepError, verified_server_time};
 use crate::revocations::revocation_object::RevocationObject;
 
-/// The interval between sweeps. It can be long, because an expired revocation has no effect.
+/// The interval between sweeps. It can be long, because it deletes only what has no effect.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 
 impl View {
@@ -25,7 +25,7 @@ impl View {
 
     pub(in crate::revocations) async fn sweep(&self) -> Result<(), SweepError> {
         let now = verified_server_time(&self.clients.slow.client, &self.clock).await?;
-        for name in self.revocations.expired_names(now) {
+        for name in self.revocations.obsolete_names(now) {
             let Some(object) = get_if_exists(&self.clients.slow.api, &name).await? else {
                 continue;
             };
@@ -33,7 +33,7 @@ impl View {
             // The revocation may have been extended.
             if !revocation
                 .validate()
-                .is_ok_and(|validated| validated.is_expired(now))
+                .is_ok_and(|validated| validated.is_obsolete(now))
             {
                 continue;
             }

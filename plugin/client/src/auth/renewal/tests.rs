@@ -32,7 +32,7 @@ async fn requests_login_if_revocation_allows_one() {
 async fn prompts_again_after_too_early_login_unless_cutoff_advanced() {
     // The earlier rejection's `loginAfter` is, in turn: later than in the current response, earlier
     // than in it, and absent.
-    for (login_after, expects_login) in [(Some(0), true), (Some(90), false), (None, false)] {
+    for (login_after, expects_login) in [(Some(0), true), (Some(90), false), (None, true)] {
         let login_after = login_after.map(seconds_ago);
         let client = RevokedClient::new(Some(-60));
         let ctx = client.context();

@@ -1,5 +1,6 @@
 //! `unrevoke` in many contexts.
 
+use std::collections::BTreeSet;
 use std::io::Write;
 
 use gatepass_api::pruned::PrunedJson;
@@ -7,12 +8,15 @@ use gatepass_api::revocation::spread::companion_name;
 use gatepass_client::error::{CommandError as _, Error};
 use gatepass_escape::{Escaped, check_typed_name};
 use reqwest::{Method, StatusCode};
+use serde::de::Error as _;
 use serde_json::{Value, json};
+use tokio::time::sleep;
 
-use super::AffectedRevocations;
+use super::{AffectedRevocations, affected, create};
 use crate::cli::{OutputFormat, UnrevokeArgs};
 use crate::command_line::CommandLine;
 use crate::commands::revocation::deletion::wait_until_gone;
+use crate::commands::revocation::lift::{self, Replacements, name_of};
 use crate::commands::revocation::overview::ObjectList;
 use crate::commands::revocation::report::with_target_flags;
 use crate::commands::revocation::{RevocationError, targets, typed};
@@ -33,17 +37,18 @@ pub fn unrevoke(
     }
 
     let targets = targets(&command.target)?;
-    let wanted: Vec<_> = targets.iter().map(|target| json!(target)).collect();
-    let matches = |name: &String, item: &Value| {
-        let is_named = |given: &String| given == name || companion_name(given) == *name;
-        command.names.iter().any(is_named) || wanted.contains(&item["spec"]["target"])
+    let matches = |item: &Value| {
+        let name = name_of(item);
+        let is_named = |given: &String| given == name || companion_name(given) == name;
+        command.names.iter().any(is_named) || lift::has_target(item, &targets)
     };
+    let replacement_name = lift::new_name()?;
 
     let results = fleet::run(
         system,
         &command.selection,
         &command.connection,
-        async |api: &Api| delete(api, matches).await,
+        async |api: &Api| delete(api, matches, &replacement_name).await,
     )?;
 
     let found_nothing = results
@@ -72,7 +77,30 @@ pub fn unrevoke(
         with_target_flags(CommandLine::new("unrevoke"), &command.target).arguments(&command.names);
     let output = command.output.unwrap_or(OutputFormat::Text);
     let receipt = Receipt::new(command_line, &command.connection, output, results);
-    receipt.print(system.ui, out, |rows, out| print_outcomes(rows, out))
+    receipt.print(system.ui, out, |rows, out| print_outcomes(rows, out))?;
+
+    if output == OutputFormat::Text
+        && let Some(undo) = undo_command(command, &receipt.clusters)
+    {
+        system.ui.say(&lift::describe(&undo));
+    }
+    Ok(())
+}
+
+/// The command that deletes the replacements of the lifted blocks, if there are any.
+fn undo_command(command: &UnrevokeArgs, rows: &[Row<AffectedRevocations>]) -> Option<CommandLine> {
+    let mut names = BTreeSet::new();
+    let mut contexts = Vec::new();
+    for Row { cluster, reply, .. } in rows {
+        let replacements = &reply.details.as_ref()?.replacements;
+        if !replacements.is_empty() {
+            names.extend(replacements.iter().cloned());
+            contexts.push(cluster.as_str());
+        }
+    }
+
+    let line = CommandLine::new("unrevoke").arguments(&Vec::from_iter(names));
+    (!contexts.is_empty()).then(|| line.for_contexts(&contexts, &command.connection))
 }
 
 fn was_deleted(name: &String, rows: &[Row<AffectedRevocations>]) -> bool {
@@ -82,20 +110,23 @@ fn was_deleted(name: &String, rows: &[Row<AffectedRevocations>]) -> bool {
 
 async fn delete(
     api: &Api,
-    matches: impl Fn(&String, &Value) -> bool,
+    matches: impl Fn(&Value) -> bool,
+    replacement_name: &str,
 ) -> Result<Reply<AffectedRevocations>, ApiError> {
-    let ObjectList { items } = api.get(&revocations_path("")).await?;
-    let matching_name = |item: &Value| {
-        let name = item["metadata"]["name"].as_str()?.to_owned();
-        matches(&name, item).then_some(name)
-    };
-    let mut revocations: Vec<_> = items.iter().filter_map(matching_name).collect();
+    let ObjectList { mut items } = api.get(&revocations_path("")).await?;
+    items.retain(matches);
+    let mut revocations: Vec<_> = items.iter().map(|item| name_of(item).to_owned()).collect();
     if revocations.is_empty() {
         return Ok(Reply::new(
             Outcome::NotFound,
             AffectedRevocations::default(),
         ));
     }
+
+    let replacements = match Replacements::new(replacement_name, &items) {
+        Some(replacements) => replace(api, &replacements).await?,
+        None => Vec::new(),
+    };
 
     let mut kept = Vec::new();
     for name in &revocations {
@@ -109,6 +140,7 @@ async fn delete(
     revocations.retain(|name| !remaining.contains(name));
     let details = AffectedRevocations {
         revocations,
+        replacements,
         ..AffectedRevocations::default()
     };
     if remaining.is_empty() {
@@ -119,6 +151,20 @@ async fn delete(
     let mut reply = Reply::failure(Outcome::Failed, error.to_string(), error.hint().as_deref());
     reply.details = Some(details);
     Ok(reply)
+}
+
+/// Creates the replacements, and returns their names.
+async fn replace(api: &Api, replacements: &Replacements) -> Result<Vec<String>, ApiError> {
+    let probe = json!(replacements.clock_probe());
+    let path = revocations_path("?dryRun=All");
+    let response = api.send(Method::POST, &path, Some(&probe)).await?;
+    let revocations = replacements
+        .build(&serde_json::from_slice(&response)?)
+        .ok_or(serde_json::Error::missing_field("creationTimestamp"))?;
+
+    create(api, &revocations, &[], false).await?;
+    sleep(lift::RESOLUTION).await;
+    Ok(affected(&revocations).revocations)
 }
 
 fn has_finalizer(response: &[u8]) -> bool {
@@ -155,7 +201,7 @@ mod tests {
     async fn malformed_list_is_not_reported_as_empty() {
         let (api, _fake) = fake_api(vec![(200, json!({"hello": "world"}))]);
         assert!(matches!(
-            delete(&api, |_, _| true).await,
+            delete(&api, |_| true, "lifted-x").await,
             Err(ApiError::Malformed(_))
         ));
     }
@@ -174,9 +220,21 @@ mod tests {
         let list = json!({"items": [deep_revocation()]});
         let (api, _fake) = fake_api(vec![(200, list), (200, json!({}))]);
 
-        let reply = delete(&api, |_, _| true).await.unwrap();
+        let reply = delete(&api, |_| true, "lifted-x").await.unwrap();
 
         assert_eq!(reply.details.unwrap().revocations, ["deep"]);
+    }
+
+    #[tokio::test]
+    async fn keeps_a_block_that_cannot_be_replaced() {
+        let spec = json!({"target": {"user": "alice"}, "blockIssuance": true});
+        let list = json!({"items": [{"metadata": {"name": "block"}, "spec": spec}]});
+        let probe = json!({"metadata": {"creationTimestamp": "2027-01-05T12:00:00Z"}});
+        let (api, _fake) = fake_api(vec![(200, list), (201, probe), (403, json!({}))]);
+
+        let result = delete(&api, |_| true, "lifted-x").await;
+
+        assert!(result.is_err_and(|error| error.has_status(StatusCode::FORBIDDEN)));
     }
 
     #[test]
