@@ -94,3 +94,11 @@ revoker:
 - apiGroups: [gatepass.dev]
   resources: [revocations]
   verbs: [get, list, watch, create, delete]
+
+# The issuer creates this Secret, to remember which account has which name. Grant the rule only in the issuer's namespace: a Secret
+# can request the token of any service account beside it.
+accounts:
+- apiGroups: [""]
+  resources: [secrets]
+  resourceNames: [gatepass-accounts]
+  verbs: [get, create, patch]

@@ -64,6 +64,8 @@ impl App {
         let revocations = cache.as_reader();
         let view = Arc::new(View::new(clients, cache, Arc::clone(&clock)));
         let statuses = StatusReporter::new(clients, Arc::clone(&revocations), Arc::clone(&clock));
+        let active = Arc::clone(&config);
+        statuses.check_prefixes(Box::new(move || Arc::clone(&active.load().cluster)));
         let recorder = view.record_changes(audit.clone(), config.load().cluster.id.clone());
         let app = Self {
             config,

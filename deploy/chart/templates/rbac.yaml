@@ -28,6 +28,7 @@ rules:
   resources: [configmaps]
   resourceNames: [{{ .Release.Name }}-keys-dropped]
   verbs: [get, create, patch]
+{{ toYaml $rules.accounts }}
 {{- if not (or .Values.apiServer (omit (.Values.signer | default dict) "switchedAt")) }}
 # A key rotation waits for every pod, including those that no Service lists because they are terminating or not ready.
 - apiGroups: [""]

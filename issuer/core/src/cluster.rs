@@ -2,10 +2,12 @@
 
 mod mac;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use gatepass_api::ApiServer;
 use gatepass_api::gateway::BearerTokens;
+use gatepass_api::revocation::Target;
 use gatepass_break_glass::kit::Kit;
 use serde_json::{Map, Value};
 
@@ -107,6 +109,28 @@ impl Cluster {
             .flat_map(|mapping| mapping.groups.iter().chain([&mapping.username]))
             .filter_map(|source| source.prefix())
             .filter(|prefix| !prefix.is_empty())
+    }
+
+    /// If no login can have this username or group, because it lacks the prefix of every identity
+    /// provider, returns it with each of those prefixes.
+    pub fn with_missing_prefix(&self, target: &Target) -> Vec<Target> {
+        let mappings = self.authenticators.iter().map(|it| &it.mapping);
+        let (sources, with_name): (Vec<_>, fn(String) -> Target) = match target {
+            Target::User(_) => (mappings.map(|it| &it.username).collect(), Target::User),
+            Target::Group(_) => (mappings.flat_map(|it| &it.groups).collect(), Target::Group),
+            Target::Subject(_) | Target::Uid(_) | Target::Session(_) | Target::CredentialId(_) => {
+                return Vec::new();
+            }
+        };
+
+        let name = target.value();
+        let prefixes: BTreeSet<_> = sources.iter().filter_map(|it| it.prefix()).collect();
+        if prefixes.iter().any(|prefix| name.starts_with(prefix)) {
+            return Vec::new();
+        }
+
+        let names = prefixes.iter().map(|prefix| format!("{prefix}{name}"));
+        names.map(with_name).collect()
     }
 
     /// The configuration that sudo requests are checked against.

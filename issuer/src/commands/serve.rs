@@ -29,7 +29,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::{CommandError, io_error, missing_cas};
+use super::{CommandError, init, io_error, missing_cas};
 use crate::app::App;
 use crate::ca::keys::secret::{self, KeySecret};
 use crate::ca::pods::PodSigner;
@@ -42,6 +42,7 @@ use crate::key_rotation::Installation;
 use crate::kubernetes::kubeconfig::{ConnectError, client_config};
 use crate::oidc::jwks::JwksSources;
 use crate::routes::{self, Health};
+use crate::statuses::AccountRecord;
 
 /// The timeout for the TLS handshake, and for the request headers.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
@@ -136,6 +137,10 @@ impl Replica {
 
         let kubeconfig = configuration.revocation.kubeconfig.as_ref();
         let client_config = client_config(kubeconfig.map(|file| file.path.as_path())).await?;
+        let namespace = match kubeconfig {
+            Some(_) => init::NAMESPACE,
+            None => &client_config.default_namespace,
+        };
         let (_, cache) = RevocationCache::new(config.mode);
         let clients = Clients::new(client_config.clone()).map_err(ConnectError::from)?;
         if let Some(ca) = config.pod_ca.take() {
@@ -164,6 +169,9 @@ impl Replica {
                 .enable_probes(move |result| metrics.webhook_probed(result.label()));
         }
         tasks.spawn(app.watch_revocations());
+        let cluster_id = app.config.load().cluster.id.clone();
+        let accounts = AccountRecord::new(clients.slow.client.clone(), namespace, cluster_id);
+        tasks.spawn(Arc::clone(&app.statuses).sync_accounts_forever(accounts));
         tasks.spawn(Arc::clone(&app.sudo_requests).sweep_forever(Arc::clone(&app.clock)));
 
         let sinks = Sinks {

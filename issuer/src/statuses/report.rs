@@ -1,11 +1,12 @@
 //! Records what this replica sees, and writes it to the status of revocations. The watch never
 //! waits for these writes.
 
+mod accounts;
 mod probing;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use gatepass_api::revocation::CHECKED;
@@ -34,10 +35,11 @@ use super::status::{ReplicaView, StatusUpdate};
 use super::superseded::SupersededVersions;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-const FORGET_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Revocations that wait for a probe or for their delay, each with a time.
 type Queue = mpsc::Sender<(Instant, RevocationObject)>;
+
+type ActiveCluster = Box<dyn Fn() -> Arc<Cluster> + Send + Sync>;
 
 /// Writes the status of revocations, from what this replica has seen.
 pub struct StatusReporter {
@@ -46,6 +48,9 @@ pub struct StatusReporter {
     clock: Clock,
     probes: Probes,
     seen: Mutex<Seen>,
+    /// Asks for an early sync of the account record.
+    sync_accounts: Notify,
+    cluster: OnceLock<ActiveCluster>,
     is_enforcing: AtomicBool,
     is_direct: AtomicBool,
     /// The names of unchanged revocations about which this replica has learned something.
@@ -63,6 +68,8 @@ impl StatusReporter {
             probes: Probes::default(),
             seen: Mutex::new(Seen::new(clock())),
             clock,
+            sync_accounts: Notify::new(),
+            cluster: OnceLock::new(),
             is_enforcing: AtomicBool::new(false),
             is_direct: AtomicBool::new(false),
             outdated: Mutex::default(),
@@ -70,6 +77,11 @@ impl StatusReporter {
             superseded: SupersededVersions::default(),
             is_error_logged: AtomicBool::new(false),
         }
+    }
+
+    /// Has the names of revocations compared with the prefixes in the active configuration.
+    pub(crate) fn check_prefixes(&self, cluster: ActiveCluster) {
+        self.cluster.get_or_init(|| cluster);
     }
 
     /// Runs `view`, and writes the status of the revocations that it reads. Returns only if a task
@@ -87,13 +99,6 @@ impl StatusReporter {
             biased;
             () = view.run(queue) => {}
             _ = tasks.join_next() => {}
-        }
-    }
-
-    async fn forget_old_users(&self) {
-        loop {
-            sleep(FORGET_INTERVAL).await;
-            self.seen().forget_old((self.clock)());
         }
     }
 
@@ -118,7 +123,11 @@ impl StatusReporter {
         let is_new = {
             let mut seen = self.seen();
             seen.providers = cluster.providers().map(str::to_owned).collect();
-            seen.add(sighting, cluster.prefixes())
+            let is_new = seen.add(sighting, cluster.prefixes());
+            if std::mem::take(&mut seen.has_unsaved_name) {
+                self.sync_accounts.notify_one();
+            }
+            is_new
         };
 
         if is_new {
@@ -221,7 +230,9 @@ impl StatusReporter {
             return false;
         }
 
-        self.seen().contains(&revocation.spec().target)
+        // The blocks of earlier leavers would otherwise fill the queue after each list.
+        self.seen()
+            .contains_recent(&revocation.spec().target, (self.clock)())
     }
 
     /// Updates the status of each queued revocation, and of each that is marked as outdated.
@@ -233,6 +244,7 @@ impl StatusReporter {
 
         let write_prompt = async {
             while let Some((read_at, object)) = queue.recv().await {
+                self.sync_accounts_for(&object);
                 if self.probes.are_needed_for(&object) {
                     let _full = probe_sender.try_send((read_at, object));
                 } else {
@@ -251,8 +263,7 @@ impl StatusReporter {
             write_prompt,
             write_delayed,
             self.probe_forever(awaiting_probe, &delayed_sender),
-            self.write_outdated(&probe_sender),
-            self.forget_old_users()
+            self.write_outdated(&probe_sender)
         );
     }
 
@@ -293,7 +304,11 @@ impl StatusReporter {
         let candidates = target.map(|target| self.seen().candidates(target));
         let lookalikes = candidates.map(Candidates::compare).unwrap_or_default();
 
+        let prefixed_names = (self.cluster.get().zip(target))
+            .map(|(cluster, target)| cluster().with_missing_prefix(target));
+
         let replica = ReplicaView {
+            prefixed_names: prefixed_names.unwrap_or_default(),
             lookalikes: &lookalikes,
             seen: &self.seen(),
             is_enforcing: self.is_enforcing.load(Ordering::Relaxed),

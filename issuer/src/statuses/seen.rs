@@ -1,5 +1,5 @@
 //! Remembers the users and credentials that this replica has seen, so that it can tell whether a
-//! revocation hit its target. This is in memory only.
+//! revocation hit its target. Only the accounts survive a restart, in the [`account_record`].
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::hash::{BuildHasher as _, RandomState};
@@ -11,10 +11,11 @@ use gatepass_core::policy::revocation::accounts::{KnownAccounts, NamedAccount};
 use gatepass_core::timestamp::Timestamp;
 use gatepass_core::token::ids;
 
+use super::account_record;
 use super::lookalikes::Candidates;
 
-/// How long a name or an account is remembered. It must be longer than a weekend, during which most
-/// users get no certificates.
+/// How long a name is remembered unless an account still has it. It must be longer than a weekend,
+/// during which most users get no certificates.
 const MAX_AGE: Duration = Duration::from_hours(7 * 24);
 /// At least this many of the latest session IDs and credential IDs are remembered, and at most
 /// twice as many.
@@ -47,6 +48,8 @@ pub(super) struct Seen {
     names: HashMap<Target, Name>,
     /// Workloads are left out, because several can share a subject.
     pub(super) accounts: KnownAccounts,
+    /// Whether an account is new or renamed since this was last reset.
+    pub(super) has_unsaved_name: bool,
     /// The configured username and group prefixes, in lower case.
     prefixes: BTreeSet<String>,
     /// The identity providers that were trusted at the latest sighting.
@@ -62,6 +65,9 @@ pub(super) struct Seen {
 struct Name {
     last_issued: Timestamp,
     last_login: Timestamp,
+    /// The subject ID of the latest account with this name.
+    holder: Option<String>,
+    is_of_workload: bool,
 }
 
 impl Seen {
@@ -80,34 +86,24 @@ impl Seen {
         prefixes: impl Iterator<Item = &'a str>,
     ) -> bool {
         let subject_id = sighting.session.split('-').next().unwrap_or_default();
-        let names = [
-            Target::User(sighting.username.into()),
-            Target::Uid(sighting.uid.into()),
-            Target::Uid(subject_id.into()),
-        ];
+        let groups = sighting.groups.iter().cloned().map(Target::Group);
+        let names = names_of(sighting.username, sighting.uid, subject_id);
 
         let count_before = self.names.len();
-        for name in sighting
-            .groups
-            .iter()
-            .cloned()
-            .map(Target::Group)
-            .chain(names)
-        {
-            let name = self.names.entry(name).or_default();
-            name.last_issued = name.last_issued.max(sighting.issued_at);
-            name.last_login = name.last_login.max(sighting.login_time);
+        for name in groups.chain(names) {
+            let name = self.add_name(name, sighting.issued_at, sighting.login_time);
+            name.is_of_workload |= sighting.is_workload;
         }
-        if self.names.len() > count_before {
+        if self.names.len() > count_before || self.prefixes.is_empty() {
             self.prefixes.extend(prefixes.map(str::to_lowercase));
         }
 
         self.add_id(sighting.session);
-        !sighting.is_workload && self.add_account(subject_id, sighting)
-    }
+        if sighting.is_workload {
+            return false;
+        }
 
-    fn add_account(&mut self, subject_id: &str, sighting: &Sighting<'_>) -> bool {
-        self.accounts.add(NamedAccount {
+        let account = NamedAccount {
             username: sighting.username.into(),
             issued_at: sighting.issued_at,
             account: Account {
@@ -116,7 +112,41 @@ impl Seen {
                 uid: sighting.uid.into(),
                 seen: sighting.claims_time.to_rfc3339(),
             },
-        })
+            is_restored: false,
+        };
+        self.has_unsaved_name |=
+            self.accounts.is_older_than(&account) && !self.accounts.has_names_of(&account);
+        self.add_account(account)
+    }
+
+    /// Remembers an account from the shared record.
+    pub(super) fn restore(&mut self, mut stored: NamedAccount) {
+        let Account {
+            subject_id, uid, ..
+        } = &stored.account;
+        for name in names_of(&stored.username, uid, subject_id) {
+            self.add_name(name, stored.issued_at, stored.issued_at);
+        }
+
+        // A later sighting at another replica does not take back that this one has seen the name.
+        if self.accounts.has_names_of(&stored) {
+            stored.is_restored = (self.accounts.get(subject_id)).is_some_and(|it| it.is_restored);
+        }
+        self.add_account(stored);
+    }
+
+    fn add_name(&mut self, name: Target, issued_at: Timestamp, login_time: Timestamp) -> &mut Name {
+        let name = self.names.entry(name).or_default();
+        name.last_issued = name.last_issued.max(issued_at);
+        name.last_login = name.last_login.max(login_time);
+        name
+    }
+
+    fn add_account(&mut self, known: NamedAccount) -> bool {
+        if let Some(name) = self.names.get_mut(&Target::User(known.username.clone())) {
+            name.holder = Some(known.account.subject_id.clone());
+        }
+        self.accounts.add(known)
     }
 
     /// Remembers a session ID or a credential ID. Returns whether it is new.
@@ -128,9 +158,31 @@ impl Seen {
     }
 
     pub(super) fn forget_old(&mut self, now: Timestamp) {
-        self.names
-            .retain(|_, name| now.since(name.last_issued) < MAX_AGE);
-        self.accounts.forget_idle_since(now - MAX_AGE);
+        self.accounts
+            .forget_idle_since(now - account_record::MAX_IDLE_TIME);
+
+        let accounts = self.accounts.iter();
+        let in_use: HashSet<&str> = accounts
+            .flat_map(|it| [&*it.username, &it.account.uid, &it.account.subject_id])
+            .collect();
+        self.names.retain(|target, name| {
+            let is_in_use = !matches!(target, Target::Group(_)) && in_use.contains(target.value());
+            is_in_use || name.is_recent(now)
+        });
+    }
+
+    /// Like [`Self::contains`], without the accounts that have been idle for over [`MAX_AGE`].
+    pub(super) fn contains_recent(&self, target: &Target, now: Timestamp) -> bool {
+        self.contains(target) && self.name(target).is_none_or(|name| name.is_recent(now))
+    }
+
+    pub(super) fn is_name_of_workload(&self, target: &Target) -> bool {
+        self.name(target).is_some_and(|name| name.is_of_workload)
+    }
+
+    /// The latest account that was seen with this username, which may have been renamed since.
+    pub(super) fn last_holder(&self, target: &Target) -> Option<&NamedAccount> {
+        self.accounts.get(self.name(target)?.holder.as_ref()?)
     }
 
     pub(super) fn contains(&self, target: &Target) -> bool {
@@ -182,7 +234,7 @@ impl Seen {
         }
     }
 
-    /// The start of the period that this replica remembers.
+    /// The start of the period from which this replica remembers every name.
     pub(super) fn since(&self, now: Timestamp) -> Timestamp {
         self.started_at.max(now - MAX_AGE)
     }
@@ -190,4 +242,18 @@ impl Seen {
     pub(super) fn started_at(&self) -> Timestamp {
         self.started_at
     }
+}
+
+impl Name {
+    fn is_recent(&self, now: Timestamp) -> bool {
+        now.since(self.last_issued) < MAX_AGE
+    }
+}
+
+fn names_of(username: &str, uid: &str, subject_id: &str) -> [Target; 3] {
+    [
+        Target::User(username.into()),
+        Target::Uid(uid.into()),
+        Target::Uid(subject_id.into()),
+    ]
 }

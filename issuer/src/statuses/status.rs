@@ -11,8 +11,9 @@ use gatepass_api::revocation::status::{
     ACCEPTED, ACCOUNTS_REVOKED, Account, Condition, MAX_ACCOUNTS, OTHER_SPELLINGS, PROBE_FAILED,
     STREAMS_CLOSED, Status,
 };
+use gatepass_api::revocation::verdict::NAME_GIVEN_UP;
 use gatepass_api::revocation::{CHECKED, NOT_ASKED, Target, UNKNOWN_NAME};
-use gatepass_core::policy::revocation::accounts::{AccountRule, Coverage};
+use gatepass_core::policy::revocation::accounts::{AccountRule, Coverage, NamedAccount};
 use gatepass_core::policy::revocation::{RevocationCache, ValidRevocation};
 use gatepass_core::timestamp::Timestamp;
 use gatepass_enforcement::revocations::RevocationObject;
@@ -39,6 +40,8 @@ pub(super) struct ReplicaView<'a> {
     pub(super) seen: &'a Seen,
     /// Those of the revocation's target.
     pub(super) lookalikes: &'a Lookalikes,
+    /// The target with each configured prefix, if no login can have it without one.
+    pub(super) prefixed_names: Vec<Target>,
     /// Whether this replica is a gateway, or an API server has called its authorization webhook.
     pub(super) is_enforcing: bool,
     /// Whether an API server has called the webhook, so that requests can avoid the gateway.
@@ -121,9 +124,20 @@ impl ReplicaView<'_> {
         ))
     }
 
+    /// A block on a username has hit its target only if it covers an account. Otherwise the user
+    /// may have been renamed. A workload has no account.
+    fn knows_target(&self, draft: &StatusDraft<'_>, revocation: &ValidRevocation<'_>) -> bool {
+        let spec = revocation.spec();
+        if !spec.blocks_username() {
+            return self.seen.contains(&spec.target);
+        }
+
+        let rule = self.account_rule(draft.object, revocation);
+        rule.has_own(&draft.status.accounts) || self.seen.is_name_of_workload(&spec.target)
+    }
+
     /// Sets the `Accepted` condition, and returns how long to let other replicas write first.
     fn accept(&self, draft: &mut StatusDraft<'_>, revocation: &ValidRevocation<'_>) -> Duration {
-        let target = &revocation.spec().target;
         let old = &draft.object.status;
         let mut delay = Duration::ZERO;
         let (reason, message) = if !old.is_enforced()
@@ -131,9 +145,11 @@ impl ReplicaView<'_> {
         {
             delay = 2 * STAGGER;
             (NOT_ASKED, message)
-        } else if old.reason() == CHECKED || self.seen.contains(target) {
+        } else if old.reason() == CHECKED || self.knows_target(draft, revocation) {
             let message = "The revocation is enforced until it expires or is deleted.";
             (CHECKED, message.to_owned())
+        } else if self.seen.contains(&revocation.spec().target) {
+            (UNKNOWN_NAME, NAME_GIVEN_UP.to_owned())
         } else {
             let mut message = format!(
                 "Not seen here since {}.",
@@ -201,16 +217,15 @@ impl ReplicaView<'_> {
         let mut spellings = draft.status.other_spellings();
         let mut added = self.lookalikes.other_spellings.clone();
 
-        // An account from another cluster that is not blocked here keeps access under its other
-        // name.
-        let rule = self.account_rule(draft.object, revocation);
-        let reported = draft.object.reported_accounts.iter();
-        for skipped in reported.filter(|reported| !reported.is_among(&draft.status.accounts)) {
-            for seen in rule.other_names(skipped.account()) {
-                let other = Target::User(seen.username.clone());
-                added.retain(|(added, _)| *added != other);
-                added.push((other, seen.issued_at));
-            }
+        for known in self.renamed_users(draft, revocation) {
+            let other = Target::User(known.username.clone());
+            added.retain(|(added, _)| *added != other);
+            added.push((other, known.issued_at));
+        }
+
+        if added.is_empty() && !self.seen.contains(&revocation.spec().target) {
+            let names = self.prefixed_names.iter().cloned();
+            added.extend(names.map(|name| (name, Timestamp::default())));
         }
 
         added.retain(|(other, last_login)| {
@@ -233,6 +248,34 @@ impl ReplicaView<'_> {
             "NotRevoked",
             json!(spellings).to_string(),
         );
+    }
+
+    /// The accounts that a block may have been meant for, but that keep access under another name.
+    fn renamed_users(
+        &self,
+        draft: &StatusDraft<'_>,
+        revocation: &ValidRevocation<'_>,
+    ) -> Vec<NamedAccount> {
+        let rule = self.account_rule(draft.object, revocation);
+        let target = &revocation.spec().target;
+        let blocked = &draft.status.accounts;
+
+        let reported = draft.object.reported_accounts.iter();
+        let skipped = reported.filter(|reported| !reported.is_among(blocked));
+        let mut missed: Vec<_> = skipped.map(|reported| reported.account()).collect();
+
+        // If another account has the name now, its former owners are not meant.
+        let is_name_unused = blocked.is_empty() && !self.seen.is_name_of_workload(target);
+        if revocation.spec().blocks_username() && is_name_unused {
+            missed.extend(&draft.status.renamed_accounts);
+            missed.extend(self.seen.last_holder(target).map(|known| &known.account));
+        }
+
+        let accounts = missed.into_iter();
+        accounts
+            .flat_map(|account| rule.other_names(account))
+            .cloned()
+            .collect()
     }
 
     fn add_accounts(&self, draft: &mut StatusDraft<'_>, revocation: &ValidRevocation<'_>) {

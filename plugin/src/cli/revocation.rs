@@ -53,7 +53,12 @@ pub struct RevokeArgs {
     /// looks like a mistake, such as one with surrounding spaces or invisible characters
     #[arg(long)]
     pub exact: bool,
-    /// Fail if no selected cluster has seen the target; the revocation is still created
+    /// Succeed even if no selected cluster has seen the user, group, UID or subject, as for an
+    /// employee who may never have logged in
+    #[arg(long, conflicts_with = "require_known")]
+    pub allow_unknown: bool,
+    /// Also fail for a session or certificate that no selected cluster has seen; the revocation is
+    /// still created
     #[arg(long, conflicts_with = "dry_run")]
     pub require_known: bool,
     /// Validate the revocation on the API server without creating it
@@ -67,6 +72,19 @@ pub struct RevokeArgs {
     pub selection: SelectionArgs,
     #[command(flatten)]
     pub connection: ConnectionArgs,
+}
+
+impl RevokeArgs {
+    /// Whether the command fails if no selected cluster has seen its target. IDs are copied rather
+    /// than typed, and an issuer forgets them when it restarts.
+    pub fn requires_known_target(&self) -> bool {
+        let target = &self.target;
+        let is_name = [&target.user, &target.group, &target.uid, &target.subject]
+            .iter()
+            .any(|name| name.is_some());
+
+        self.require_known || is_name && !self.allow_unknown
+    }
 }
 
 const REVOKE_HELP: &str = "\
@@ -84,9 +102,9 @@ A revocation applies to all logins made before it. New logins work again after a
 you add --block.
 
 This command runs kubectl to create a Revocation object, so you need the ClusterRole
-gatepass-revoker. The exit code is 0 only if an issuer enforces the revocation, and has not seen
-another spelling of the name that still has access. --block on a username also blocks the accounts
-that the issuer has seen with it, even if they are renamed.
+gatepass-revoker. The exit code is 0 only if an issuer enforces the revocation, has seen the name,
+and knows no other name under which the user still has access. --block on a username also blocks
+the accounts that the issuer has seen with it, even if they are renamed.
 
 Service account tokens are not affected. In gateway mode, open connections are closed. In direct
 mode, watches continue for up to an hour, and exec and port-forward until they are closed.

@@ -65,9 +65,9 @@ pub enum RevocationError {
     Unconfirmed { why: String, names: String },
     #[error("{}", Escaped(message))]
     ProbablyMissed { message: String, hint: String },
-    /// No issuer has seen the target. This is a warning unless `--require-known` is set.
+    /// No issuer has seen the target. This is a warning if the command allows that.
     #[error("{NOT_SEEN}. {}", Escaped(note))]
-    NotSeen { note: String, names: String },
+    NotSeen { note: String, hint: String },
     /// No revocation has the given target.
     #[error("nothing was deleted: there is no such revocation")]
     NothingMatches,
@@ -116,13 +116,7 @@ impl CommandError for RevocationError {
                 "the revocation is stored; check its status: kubectl describe {RESOURCE} {names}; \
                  if the status is empty, check that the cluster's issuer is running"
             ),
-            Self::ProbablyMissed { hint, .. } => hint.clone(),
-            Self::NotSeen { names, .. } => {
-                format!(
-                    "if the target is wrong, revoke the right one; then undo this revocation: \
-                         kubectl gatepass unrevoke {names}"
-                )
-            }
+            Self::ProbablyMissed { hint, .. } | Self::NotSeen { hint, .. } => hint.clone(),
             Self::NothingMatches | Self::MistypedTarget(_) | Self::Kubectl(Failure::NotFound) => {
                 "list the revocations: kubectl gatepass revocations".into()
             }
@@ -214,7 +208,7 @@ fn confirm(
         Verdict::Revoked => None,
         Verdict::NotSeen(note) => Some(RevocationError::NotSeen {
             note,
-            names: names.clone(),
+            hint: report::not_seen_hint(command, &format!("kubectl gatepass unrevoke {names}")),
         }),
         Verdict::ProbablyMissed(others) => {
             let message = report::missed_message(&others, report.has_skipped_account);
@@ -237,7 +231,7 @@ fn confirm(
         warnings.say(&format!("WARNING: {}", Escaped(warning)));
     }
     match not_seen {
-        Some(error) if command.require_known => return Err(error.into()),
+        Some(error) if command.requires_known_target() => return Err(error.into()),
         Some(warning) => warnings.say(&format!("WARNING: {}", with_hint(&warning, warning.hint()))),
         None => {}
     }
@@ -524,6 +518,7 @@ mod tests {
             &["--credential-id=c", "--block"],
             &["--certificate=f", "--block"],
             &["--user=a", "--for=0s"],
+            &["--user=a", "--allow-unknown", "--require-known"],
             &["--user=a", "--account=s,p,u"],
             &["--user=a", "--block", "--account=s"],
             &["--uid=a", "--block", "--account=s,p,u"],

@@ -36,8 +36,8 @@ pub enum Outcome {
     Unconfirmed,
     /// The revocation is in effect, but another spelling or a reported account still has access.
     ProbablyMissed,
-    /// With `--require-known`: the revocation is in effect, but no selected cluster has seen its
-    /// target.
+    /// The revocation is in effect, but no selected cluster has seen its target, and the command
+    /// does not allow that.
     NotSeen,
     /// The revocation could never have an effect, so it was not created.
     Refused,

@@ -13,6 +13,9 @@ pub const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(20);
 /// to the status.
 pub const SETTLE_TIME: Duration = Duration::from_secs(1);
 
+/// The note for a block on a username whose accounts were all renamed before it.
+pub const NAME_GIVEN_UP: &str = "No account has this name any longer.";
+
 const BREAK_GLASS_PREFIX: &str = "break-glass:";
 const PRUNED_WARNING: &str = "only the name is blocked, so the user can log in again if their \
     account is renamed. The cluster's Revocation CRD is too old to store accounts: apply the \
@@ -122,8 +125,13 @@ impl Verdict {
         }
 
         let other_spellings = status.other_spellings();
+        // One replica may confirm the name before another reports that its account was renamed.
+        let is_given_up = status.accounts.is_empty() && !status.renamed_accounts.is_empty();
+
         if !is_exact && !other_spellings.is_empty() {
             Self::ProbablyMissed(other_spellings)
+        } else if is_given_up {
+            Self::NotSeen(NAME_GIVEN_UP.into())
         } else if accepted.reason == CHECKED {
             Self::Revoked
         } else {
@@ -167,8 +175,8 @@ impl Verdict {
         }
     }
 
-    /// Whether the revocation had the intended effect. `revoke` exits with 0 only if it had in
-    /// every cluster.
+    /// Whether nothing is left to do in this cluster. `revoke` exits with 0 only if that holds in
+    /// every cluster, and by default only if one of them has also seen the name.
     pub fn is_success(&self) -> bool {
         matches!(self, Self::Revoked | Self::NotSeen(_))
     }
@@ -209,8 +217,8 @@ impl AccountReport {
         } else if status.accounts.is_empty() {
             Self::Notes(vec![
                 "No account was found for this name. One that tries to log in with it is then \
-                 blocked too. An issuer forgets accounts when it restarts, so if the user could \
-                 change their name, also block them with `revoke --uid`."
+                 blocked too. If the user could have changed their name already, also block \
+                 them with `revoke --uid`."
                     .into(),
             ])
         } else {

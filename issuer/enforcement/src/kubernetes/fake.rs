@@ -36,6 +36,8 @@ type OtherClient = Arc<dyn Fn(&mut FakeState, &str) + Send + Sync>;
 #[derive(Default)]
 pub struct FakeState {
     pub objects: BTreeMap<String, Value>,
+    /// The Secret `gatepass-accounts`, or null. It has resource versions of its own.
+    pub accounts: Value,
     /// The resource version of the last write.
     pub version: u64,
     pub(crate) requests: Vec<String>,
@@ -147,6 +149,10 @@ impl FakeState {
         if let Some(&code) = self.failures.get(&*name) {
             return failure_status(code, "the request failed");
         }
+        if name == "gatepass-accounts" {
+            return self.get_or_apply_accounts(method, body);
+        }
+
         let existing = self.objects.get(&name).cloned();
         match (method, existing) {
             ("GET", _) if name == PLURAL || name == "sudorequests" => {
@@ -226,6 +232,25 @@ impl FakeState {
                 (200, self.delete(&name))
             }
             _ => failure_status(404, "NotFound"),
+        }
+    }
+
+    fn get_or_apply_accounts(&mut self, method: &str, mut body: Value) -> (u16, Value) {
+        if method == "PATCH" {
+            let version = self.accounts["metadata"]["resourceVersion"].as_str();
+            let expected = body["metadata"]["resourceVersion"].as_str();
+            if expected.is_some() && expected != version {
+                return failure_status(409, "Conflict");
+            }
+
+            let version: u64 = version.map_or(0, |version| version.parse().unwrap());
+            body["metadata"]["resourceVersion"] = (version + 1).to_string().into();
+            self.accounts = body;
+        }
+
+        match &self.accounts {
+            Value::Null => failure_status(404, "NotFound"),
+            secret => (200, secret.clone()),
         }
     }
 }

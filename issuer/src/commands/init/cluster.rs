@@ -284,6 +284,15 @@ fn manifests(gateway_rule_set: Option<&str>) -> Vec<Value> {
             "roleRef": {"apiGroup": rbac, "kind": "ClusterRole", "name": ISSUER_NAME},
             "subjects": [{"kind": "ServiceAccount", "name": ISSUER_NAME, "namespace": NAMESPACE}],
         }),
+        json!({
+            "apiVersion": format!("{rbac}/v1"), "kind": "Role", "metadata": {"name": ISSUER_NAME, "namespace": NAMESPACE},
+            "rules": rules_of("accounts"),
+        }),
+        json!({
+            "apiVersion": format!("{rbac}/v1"), "kind": "RoleBinding", "metadata": {"name": ISSUER_NAME, "namespace": NAMESPACE},
+            "roleRef": {"apiGroup": rbac, "kind": "Role", "name": ISSUER_NAME},
+            "subjects": [{"kind": "ServiceAccount", "name": ISSUER_NAME, "namespace": NAMESPACE}],
+        }),
         role("gatepass-revoker", rules_of("revoker")),
     ];
 

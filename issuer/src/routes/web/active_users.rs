@@ -225,14 +225,13 @@ fn verdict_banners(
         "To undo this, run: kubectl gatepass unrevoke --user {}",
         argument(user, "NAME")
     );
-    let revoked = Banner::Notice(format!("Revoked access for {user}. {undo}"));
 
     let mut banners = match verdict {
-        Verdict::Revoked => vec![revoked],
-        Verdict::NotSeen(note) => {
-            let hint = format!("Check the username's spelling. {note}");
-            vec![revoked, Banner::Warning(hint)]
-        }
+        Verdict::Revoked => vec![Banner::Notice(format!("Revoked access for {user}. {undo}"))],
+        Verdict::NotSeen(note) => vec![Banner::Warning(format!(
+            "The user may still have access, because no issuer knows the name {user}. Check its \
+             spelling. {note} The revocation is stored. {undo}"
+        ))],
         Verdict::ProbablyMissed(others) => {
             let names: Vec<_> = others.iter().map(Target::value).collect();
             vec![Banner::Warning(format!(

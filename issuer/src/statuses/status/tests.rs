@@ -20,6 +20,7 @@ struct Fixture {
     is_direct: bool,
     probes: [Option<ProbeResult>; 2],
     revocations: CacheWriter,
+    prefixed_names: Vec<Target>,
     has_old_crd: bool,
 }
 
@@ -55,6 +56,7 @@ impl Fixture {
             is_direct: false,
             probes: [None, None],
             revocations: RevocationCache::new(Mode::BestEffort).1,
+            prefixed_names: Vec::new(),
             has_old_crd: false,
         }
     }
@@ -95,6 +97,7 @@ impl Fixture {
         let lookalikes = object.target().map(|it| seen.candidates(it).compare());
         let replica = ReplicaView {
             seen,
+            prefixed_names: self.prefixed_names.clone(),
             lookalikes: &lookalikes.unwrap_or_default(),
             is_enforcing: self.is_enforcing[replica],
             is_direct: self.is_direct,

@@ -16,7 +16,7 @@ use gatepass_api::revocation::verdict::{
     AccountReport, CONFIRMATION_TIMEOUT, Report, SETTLE_TIME, Verdict,
 };
 use gatepass_api::revocation::{Revocation, Target, UNKNOWN_NAME};
-use gatepass_client::error::Error;
+use gatepass_client::error::{Error, with_hint};
 use gatepass_escape::Escaped;
 use gatepass_terminal::Screen;
 pub use list::revocations;
@@ -25,7 +25,7 @@ use serde::{Deserialize as _, Serialize};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use crate::cli::{OutputFormat, RevokeArgs};
+use crate::cli::{ConnectionArgs, OutputFormat, RevokeArgs};
 use crate::command_line::CommandLine;
 use crate::commands::revocation::report::{self, NOT_SEEN, with_accounts};
 use crate::commands::revocation::{build_revocation, own_session, summary, targets, typed};
@@ -107,17 +107,22 @@ pub fn revoke(
         .flag("dry-run", command.dry_run);
     // A retry covers only some clusters, so it must carry the accounts that the others have found,
     // and must not require the target to be known there if another cluster knows it.
+    let is_known = results.rows.iter().any(has_seen_target);
     let retry = with_accounts(command_line.clone(), &accounts)
-        .flag("require-known", command.require_known && is_unknown);
+        .flag("allow-unknown", command.allow_unknown || is_known)
+        .flag("require-known", command.require_known && !is_known);
     let mut receipt = Receipt::new(retry, &command.connection, output, results);
     receipt.command = with_accounts(command_line, &command.accounts)
+        .flag("allow-unknown", command.allow_unknown)
         .flag("require-known", command.require_known)
         .to_string();
     let result = receipt.print(system.ui, out, |rows, out| print_outcomes(rows, out));
 
     let mut footnotes = Footnotes::new(system.ui);
     if is_unknown {
-        footnotes.say(&format!("WARNING: {NOT_SEEN}"));
+        let undo = undo_command(&revocations, &receipt.clusters, &command.connection);
+        let hint = report::not_seen_hint(command, &undo.to_string());
+        footnotes.say(&format!("WARNING: {}", with_hint(NOT_SEEN, Some(hint))));
     }
     let warnings = clusters_by(&receipt.clusters, |reply| {
         reply.details.as_ref()?.accounts_warning
@@ -201,7 +206,7 @@ fn finish_row(
         reply.message = Some("the cluster now refuses this emergency session".into());
     }
 
-    if is_unknown && command.require_known && reply.outcome == Outcome::Revoked {
+    if is_unknown && command.requires_known_target() && reply.outcome == Outcome::Revoked {
         reply.outcome = Outcome::NotSeen;
     }
 
@@ -216,6 +221,25 @@ fn finish_row(
             select_context,
         ));
     }
+}
+
+/// The command that deletes the new revocations in each cluster that has them.
+fn undo_command(
+    revocations: &[Revocation],
+    rows: &[Row<AffectedRevocations>],
+    connection: &ConnectionArgs,
+) -> CommandLine {
+    let stored = rows.iter().filter(|row| row.reply.details.is_some());
+    let contexts: Vec<_> = stored.map(|row| row.cluster.as_str()).collect();
+
+    CommandLine::new("unrevoke")
+        .arguments(&affected(revocations).revocations)
+        .for_contexts(&contexts, connection)
+}
+
+fn has_seen_target(row: &Row<AffectedRevocations>) -> bool {
+    let details = row.reply.details.as_ref();
+    row.reply.outcome == Outcome::Revoked && details.is_some_and(|it| it.warning.is_none())
 }
 
 /// Whether the revocation is in effect somewhere, but no cluster has seen its target in any

@@ -8,8 +8,22 @@ use crate::break_glass::hints::API_SERVER_IGNORES_REVOCATION;
 use crate::cli::{RevocationTargetArgs, RevokeArgs};
 use crate::command_line::CommandLine;
 
-/// The warning or, with `--require-known`, the error if no selected cluster has seen the target.
+/// The error or warning if no selected cluster has seen the target.
 pub const NOT_SEEN: &str = "no issuer has seen the target, so check its spelling";
+
+/// The next step if no selected cluster has seen the target. `undo` deletes the revocation.
+pub fn not_seen_hint(command: &RevokeArgs, undo: &str) -> String {
+    let if_right = if command.requires_known_target() && !command.require_known {
+        "If the name is right, add --allow-unknown to accept this result. "
+    } else {
+        ""
+    };
+
+    format!(
+        "the revocation is stored. {if_right}If the target is wrong, revoke the right one, and undo \
+         this revocation: {undo}"
+    )
+}
 
 /// Describes a probable miss. The result is not escaped.
 pub fn missed_message(others: &[Target], has_skipped_account: bool) -> String {
@@ -18,14 +32,13 @@ pub fn missed_message(others: &[Target], has_skipped_account: bool) -> String {
         _ => other.value().to_owned(),
     });
     let cause = if has_skipped_account {
-        "a reported account is not blocked here, and "
+        "a reported account is not blocked here, so "
     } else {
         ""
     };
 
     format!(
-        "the user may still have access: {cause}the issuer has also seen {}, which is not revoked \
-         as strictly",
+        "{cause}the user may still have access as {}, which is not revoked as strictly",
         names.collect::<Vec<_>>().join(", ")
     )
 }
@@ -38,7 +51,9 @@ pub fn missed_hint(
     select_context: impl Fn(CommandLine) -> CommandLine,
 ) -> String {
     let commands = others.iter().map(|other| {
-        let line = command_line(command, &target_args(other)).flag("exact", true);
+        let line = command_line(command, &target_args(other))
+            .flag("exact", true)
+            .flag("allow-unknown", command.allow_unknown);
         select_context(line).to_string()
     });
     let commands = commands.collect::<Vec<_>>().join(" && ");

@@ -25,6 +25,8 @@ pub struct NamedAccount {
     /// When the account's claims were mapped to this username.
     pub issued_at: Timestamp,
     pub account: Account,
+    /// Whether this replica has only read of the sighting, in the record that all replicas share.
+    pub is_restored: bool,
 }
 
 impl KnownAccounts {
@@ -42,6 +44,23 @@ impl KnownAccounts {
             old.is_none_or(|old| old.username != new.username || old.account != new.account);
         self.0.insert(new.account.subject_id.clone(), new);
         is_new
+    }
+
+    /// Whether the account is unknown, or known only with older claims than in this sighting.
+    pub fn is_older_than(&self, sighting: &NamedAccount) -> bool {
+        let known = self.get(&sighting.account.subject_id);
+        known.is_none_or(|known| known.account.seen < sighting.account.seen)
+    }
+
+    /// Whether the account is known with the username and UID of this sighting.
+    pub fn has_names_of(&self, sighting: &NamedAccount) -> bool {
+        self.get(&sighting.account.subject_id).is_some_and(|known| {
+            known.username == sighting.username && known.account.uid == sighting.account.uid
+        })
+    }
+
+    pub fn get(&self, subject_id: &str) -> Option<&NamedAccount> {
+        self.0.get(subject_id)
     }
 
     pub fn forget_idle_since(&mut self, time: Timestamp) {
@@ -97,7 +116,13 @@ impl AccountRule<'_> {
 
         let mut renamed = self.status.renamed_accounts.clone();
         for account in &candidates {
-            renamed.extend(self.other_names(account).map(|known| Account {
+            // The shared record can arrive after `revoke` has reported the account as blocked, so
+            // it must not unblock one.
+            let is_blocked = stored.iter().any(|other| other.is_same_user(account));
+            let other_names = self.other_names(account);
+            let other_names = other_names.filter(|known| !(known.is_restored && is_blocked));
+
+            renamed.extend(other_names.map(|known| Account {
                 seen: known.account.seen.clone(),
                 ..account.clone()
             }));
@@ -139,6 +164,12 @@ impl AccountRule<'_> {
                 && (known.account.is_same_user(account)
                     || is_reported && would_be_denied(&known.account))
         })
+    }
+
+    /// Whether one of `accounts` was seen in this cluster, and not only reported by another.
+    pub fn has_own(&self, accounts: &[Account]) -> bool {
+        let is_reported = |account| self.reported.iter().any(|it| it.account() == account);
+        !accounts.iter().all(is_reported)
     }
 
     /// Whether the status already denies exactly these accounts.

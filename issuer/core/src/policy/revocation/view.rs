@@ -282,6 +282,12 @@ impl RevocationView {
             .map(|rule| &*rule.name)
     }
 
+    /// Whether the named revocation extends to the account with this subject ID.
+    pub fn extends_to(&self, name: &str, subject_id: &str) -> bool {
+        let mut rules = self.rules_for(Kind::Subject, subject_id);
+        rules.any(|rule| *rule.name == *name)
+    }
+
     /// The accounts of the unexpired revocations that the named one repeats: those that have its
     /// target and are not newer.
     pub fn earlier_accounts(
