@@ -89,9 +89,9 @@ gateway:
   # are not written in Go renew their credentials. See docs/client-libraries.md.
   bearerTokens: "off"
   streams:
-    # Close a user's shells and watches within minutes after the account is disabled at the identity provider. A long outage of the
-    # provider then closes them too. Some providers, such as Authelia, ignore a disabled account. See docs/revocation.md.
-    requireRenewal: false
+    # Close a user's shells and watches within minutes after the account is disabled at the identity provider. Set this to false only if
+    # the provider gives no refresh tokens, or if users' keys need a touch. See docs/revocation.md.
+    requireRenewal: true
     # How long a stream outlives its session's newest credential, from 30s to 1h.
     renewalGrace: 2m
 

@@ -1,8 +1,10 @@
 //! The state that the routes share, and the part of it that the gateway gets.
 
 mod break_glass;
+mod outages;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use gatepass_core::policy::detection::{Analysis, Event, Finding};
@@ -45,6 +47,8 @@ pub struct App {
     pub metrics: Arc<Metrics>,
     pub clock: Clock,
     pub body_timeout: Duration,
+    /// Whether an issuance has failed since the last check for [`outages`].
+    has_issuance_failed: AtomicBool,
 }
 
 impl App {
@@ -84,6 +88,7 @@ impl App {
             metrics,
             clock,
             body_timeout: Duration::from_secs(10),
+            has_issuance_failed: AtomicBool::new(false),
         };
         (app, outbox)
     }

@@ -174,9 +174,11 @@ webhooks:
 {{- if has (.Values.gateway).bearerTokens (list "whenNeeded" "always") }}
 {{- $_ := set $gateway "bearerTokens" .Values.gateway.bearerTokens }}
 {{- end }}
-{{- if ((.Values.gateway).streams).requireRenewal }}
-{{- $_ := set $gateway "streams" .Values.gateway.streams }}
+{{- $streams := dict "requireRenewal" (not (include "gatepass.renewalsAreOff" .)) }}
+{{- with and $streams.requireRenewal ((.Values.gateway).streams).renewalGrace }}
+{{- $_ := set $streams "renewalGrace" . }}
 {{- end }}
+{{- $_ := set $gateway "streams" $streams }}
 gateway: {{ toJson $gateway }}
 {{- end }}
 authentication:
@@ -273,4 +275,9 @@ keyRotation: {interval: {{ . | quote }}}
 {{- end }}
 audit:
   file: "-"
+{{- end }}
+
+{{/* Not empty if renewals are turned off. A missing or null value leaves them on. */}}
+{{- define "gatepass.renewalsAreOff" -}}
+{{- if eq (toJson ((.Values.gateway).streams).requireRenewal) "false" }}true{{ end }}
 {{- end }}

@@ -42,6 +42,7 @@ mod settings;
 mod shell_closer;
 mod watch_closer;
 
+use std::collections::BTreeSet;
 use std::error::Error;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -349,6 +350,26 @@ impl Gateway {
     /// Keeps open the requests that a verified renewal applies to, and returns their number.
     pub fn renew(&self, renewal: &GatewayCredential) -> usize {
         self.registry.renew(renewal)
+    }
+
+    /// The OIDC issuer URLs of the providers that have a request whose renewal is late.
+    pub fn awaited_providers(&self) -> BTreeSet<String> {
+        let mut providers = BTreeSet::new();
+        self.registry
+            .for_each_late((self.services.clock)(), |_, provider| {
+                providers.insert(provider.to_owned());
+            });
+        providers
+    }
+
+    /// Restarts the grace period of the late requests of this provider's users, who cannot renew.
+    pub fn restart_grace_period(&self, provider: &str) {
+        let now = (self.services.clock)();
+        self.registry.for_each_late(now, |request, awaited| {
+            if awaited == provider {
+                request.renew_until(now);
+            }
+        });
     }
 
     /// Closes the open requests that are no longer authorized.

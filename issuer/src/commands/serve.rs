@@ -190,6 +190,7 @@ impl Replica {
                 let gateway = Arc::new(gateway.map_err(ConnectError::from)?);
                 app.statuses.mark_enforced();
                 tasks.spawn(Arc::clone(&gateway).reauthorize_streams());
+                tasks.spawn(Arc::clone(&app).bridge_outages_forever(Arc::clone(&gateway)));
                 spawn_impersonation_probe(&app, &gateway, tasks);
                 let workers =
                     Workers::start().map_err(io_error("failed to start the gateway's threads"))?;

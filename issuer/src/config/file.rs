@@ -286,7 +286,7 @@ impl Default for Gateway {
     }
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 pub struct Streams {
@@ -295,12 +295,22 @@ pub struct Streams {
     pub max_age: Option<BoundedDuration<MINUTE, { 30 * DAY }>>,
     /// Closes a request `renewalGrace` after its credential expires, unless its session has renewed
     /// with the same username and groups. Disabling an account at the identity provider then closes
-    /// its shells, and so does a long outage of the provider. Break-glass and workloads are exempt.
-    /// docs/revocation.md lists the providers that ignore a disabled account, such as Authelia.
-    /// With several replicas, requires `listen.replicas`. Defaults to false.
+    /// its shells, but an outage of the provider does not. Break-glass and workloads are exempt.
+    /// With several replicas, requires `listen.replicas`. Defaults to true. docs/revocation.md says
+    /// when to turn it off.
     pub require_renewal: bool,
     /// The grace period of `requireRenewal`, from 30s to 1h. Defaults to 2m.
     pub renewal_grace: Option<BoundedDuration<30, HOUR>>,
+}
+
+impl Default for Streams {
+    fn default() -> Self {
+        Self {
+            max_age: None,
+            require_renewal: true,
+            renewal_grace: None,
+        }
+    }
 }
 
 impl Streams {

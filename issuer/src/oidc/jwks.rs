@@ -1,6 +1,7 @@
 //! Fetches and caches the identity providers' signing keys (JWKS).
 
 mod fetch;
+mod probe;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -49,6 +50,7 @@ struct Source {
     /// Locked during a fetch, so that there is only one at a time.
     last_attempt: Mutex<Option<FetchAttempt>>,
     is_failing: AtomicBool,
+    has_token_endpoint_responded: AtomicBool,
 }
 
 /// The keys of all identity providers.
@@ -94,6 +96,7 @@ impl JwksSources {
                 cache: ArcSwapOption::empty(),
                 last_attempt: Mutex::new(None),
                 is_failing: AtomicBool::new(false),
+                has_token_endpoint_responded: AtomicBool::new(false),
             }))
         };
 

@@ -62,9 +62,13 @@ async fn exchange(
 
     let (approved, now) = decide(app, context, verified).await?;
 
-    let signed = sign(context, &approved).await?;
+    let signed = sign(context, &approved)
+        .await
+        .inspect_err(|_| app.record_failed_issuance())?;
 
-    let audited = record_issuance(app, context, &approved, &signed.leaf, audit_context).await?;
+    let audited = record_issuance(app, context, &approved, &signed.leaf, audit_context)
+        .await
+        .inspect_err(|_| app.record_failed_issuance())?;
 
     Ok(build_response(cluster, &approved, signed, audited, now))
 }

@@ -9,7 +9,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::{Extension, Json};
 use gatepass_api::Code;
 use gatepass_api::gateway::renewal::{RenewalRequest, RenewalResponse};
-use gatepass_core::flows::credential::AccessDenied;
+use gatepass_core::flows::credential::{AccessDenied, CredentialError};
 use gatepass_enforcement::gateway::Gateway;
 
 use super::problem::Problem;
@@ -28,12 +28,16 @@ pub(super) async fn renew_everywhere(
     request: Request,
 ) -> Result<Json<RenewalResponse>, Problem> {
     let context = RequestContext::read(&app, request, MEDIA_TYPE).await?;
-    let (renewal, mut response) = apply(&app, &gateway, &context)?;
+    let Applied {
+        request,
+        mut response,
+        overdue,
+    } = apply(&app, &gateway, &context)?;
     let cluster = Arc::clone(&context.config.cluster);
 
     // Forward only the token, without any padding that the client has added.
     drop(context);
-    let body = serde_json::to_vec(&renewal).expect("a request is plain JSON");
+    let body = serde_json::to_vec(&request).expect("a request is plain JSON");
     let forwarded = || {
         Request::post(LOCAL_PATH)
             .header(CONTENT_TYPE, MEDIA_TYPE)
@@ -52,6 +56,13 @@ pub(super) async fn renew_everywhere(
     counts.insert(*REPLICA_ID, response.open_requests);
     response.open_requests = counts.values().sum();
     response.missing_replicas = missing.len();
+
+    // Tell the client to stop, because its token is of no further use.
+    if let Some(expired) = overdue
+        && response.open_requests == 0
+    {
+        return Err(Problem::new(Code::NotPermitted, expired));
+    }
     Ok(Json(response))
 }
 
@@ -63,15 +74,18 @@ pub(super) async fn renew_locally(
     request: Request,
 ) -> Result<Json<(u64, usize)>, Problem> {
     let context = RequestContext::read(&app, request, MEDIA_TYPE).await?;
-    let (_, response) = apply(&app, &gateway, &context)?;
+    let Applied { response, .. } = apply(&app, &gateway, &context)?;
     Ok(Json((*REPLICA_ID, response.open_requests)))
 }
 
-fn apply(
-    app: &App,
-    gateway: &Gateway,
-    context: &RequestContext,
-) -> Result<(RenewalRequest, RenewalResponse), Problem> {
+struct Applied {
+    request: RenewalRequest,
+    response: RenewalResponse,
+    /// Present if the token expired more than a grace period ago.
+    overdue: Option<CredentialError>,
+}
+
+fn apply(app: &App, gateway: &Gateway, context: &RequestContext) -> Result<Applied, Problem> {
     let cluster = &context.config.cluster;
     let grace = cluster
         .renewal_grace
@@ -85,12 +99,8 @@ fn apply(
         )
     })?;
 
-    let renewal = cluster.authenticate_renewal(
-        request.token.expose(),
-        grace,
-        &app.revocations,
-        (app.clock)(),
-    );
+    let now = (app.clock)();
+    let renewal = cluster.authenticate_renewal(request.token.expose(), &app.revocations, now);
     let renewal = renewal.map_err(|denied| match denied {
         AccessDenied::RevocationsUnknown(_) => Problem::new(Code::RevocationViewStale, denied),
         AccessDenied::Revoked { .. } => Problem::new(Code::Revoked, denied),
@@ -100,5 +110,9 @@ fn apply(
     let mut response = RenewalResponse::default();
     response.open_requests = gateway.renew(&renewal);
     response.grace_seconds = grace.as_secs().try_into().unwrap_or(u32::MAX);
-    Ok((request, response))
+    Ok(Applied {
+        request,
+        response,
+        overdue: renewal.check_expiry(now - grace).err(),
+    })
 }

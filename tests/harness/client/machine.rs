@@ -471,6 +471,7 @@ impl Machine {
 
 impl Drop for Machine {
     fn drop(&mut self) {
+        self.stop_renewal_processes();
         self.remove_secrets();
 
         let entries = self

@@ -189,9 +189,7 @@ impl Registry {
             if let Some(until) = group.credential.renewed_until(renewal) {
                 count += group.requests.len();
                 for request in &group.requests {
-                    request
-                        .renewed_until
-                        .fetch_max(until.to_unix(), Ordering::Relaxed);
+                    request.renew_until(until);
                 }
             } else if group.credential.has_lost_permissions(renewal) {
                 group.close(&AccessDenied::LostPermissions);
@@ -204,10 +202,21 @@ impl Registry {
     pub(super) fn close_unrenewed(&self, grace: Duration, now: Timestamp) {
         for user in self.active_users() {
             for request in lock(&user.groups).iter().flat_map(|group| &group.requests) {
-                let renewed_until =
-                    Timestamp::from_unix(request.renewed_until.load(Ordering::Relaxed));
+                let renewed_until = request.renewed_until();
                 if let Err(denied) = request.credential.check_renewed(renewed_until, grace, now) {
                     request.close(CloseReason::Denied(denied));
+                }
+            }
+        }
+    }
+
+    /// Calls `visit` with each request whose renewal is late, and the provider that it needs.
+    pub(super) fn for_each_late(&self, now: Timestamp, mut visit: impl FnMut(&Registration, &str)) {
+        for user in self.active_users() {
+            for request in lock(&user.groups).iter().flat_map(|group| &group.requests) {
+                let renewed_until = request.renewed_until();
+                if let Some(provider) = request.credential.awaited_provider(renewed_until, now) {
+                    visit(request, provider);
                 }
             }
         }
@@ -349,6 +358,16 @@ impl Counter {
 }
 
 impl Registration {
+    fn renewed_until(&self) -> Timestamp {
+        Timestamp::from_unix(self.renewed_until.load(Ordering::Relaxed))
+    }
+
+    /// Makes the grace period start no earlier than `time`.
+    pub(super) fn renew_until(&self, time: Timestamp) {
+        self.renewed_until
+            .fetch_max(time.to_unix(), Ordering::Relaxed);
+    }
+
     /// The headers that impersonate the user. They are cached for the user's latest credential, and
     /// not for each connection, because they can list a thousand groups.
     pub(super) fn identity_headers(&self) -> Result<HeaderMap, Rejection> {

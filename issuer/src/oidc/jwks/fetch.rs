@@ -67,12 +67,14 @@ impl Fetcher {
         })
     }
 
-    pub(crate) async fn metadata(&self) -> Result<Map<String, Value>, FetchError> {
+    pub(super) fn metadata_url(&self) -> String {
         // OpenID Connect Discovery section 4: remove any trailing slash first.
         let base = self.issuer.strip_suffix('/').unwrap_or(&self.issuer);
-        let metadata = self
-            .get(&format!("{base}/.well-known/openid-configuration"))
-            .await?;
+        format!("{base}/.well-known/openid-configuration")
+    }
+
+    pub(crate) async fn metadata(&self) -> Result<Map<String, Value>, FetchError> {
+        let metadata = self.get(&self.metadata_url()).await?;
         let metadata = strict_json::parse_object(&metadata).map_err(FetchError::Metadata)?;
         // Section 4.3 requires `issuer` to match. Otherwise, another provider on the same host
         // could supply its own keys.

@@ -145,7 +145,8 @@ pub async fn keep_open(
 ) {
     let mut progress = Progress::default();
     let mut grace = DEFAULT_GRACE;
-    // The expiry of the last token that the gateway acknowledged.
+    // When the gateway's grace period starts: at the expiry of the last token that it acknowledged,
+    // or later if it keeps requests open during an outage of the identity provider.
     let mut acknowledged = OffsetDateTime::UNIX_EPOCH;
     let mut finished: Option<Token> = None;
     // Look for a newer token just before returning, because the command that obtained it relies on
@@ -157,7 +158,8 @@ pub async fn keep_open(
     while let Some(mut lease) = latest().filter(|lease| !is_finished(lease, &finished)) {
         let mut outcome = lease.present(ctx).await;
         // Only the gateway can tell sleep from a forward step of this machine's clock.
-        if outcome.is_err() && ctx.clock.now() > lease.expires.saturating_add(grace) {
+        let deadline = lease.expires.max(acknowledged).saturating_add(grace);
+        if outcome.is_err() && ctx.clock.now() > deadline {
             if progress.open_requests > 0 {
                 progress.open_requests = 0;
                 progress.failure.get_or_insert(Failure::new(
@@ -172,7 +174,7 @@ pub async fn keep_open(
 
         let open_requests = match &outcome {
             Ok(response) => {
-                acknowledged = lease.expires;
+                acknowledged = lease.expires.max(ctx.clock.now());
                 grace = Duration::seconds(response.grace_seconds.into());
                 response.open_requests
             }

@@ -164,6 +164,21 @@ impl Machine {
             fs::remove_dir_all(tmpfs_dir().join(BASE64URL_NOPAD.encode(state_hash.as_ref())));
     }
 
+    /// Ends this user's background processes, which work in the state directory. Where there is no
+    /// `/proc`, they exit within a minute, because their credential is gone.
+    pub(super) fn stop_renewal_processes(&self) {
+        for process in fs::read_dir("/proc").into_iter().flatten().flatten() {
+            let directory = fs::read_link(process.path().join("cwd"));
+            if directory.is_ok_and(|directory| directory == self.state_dir()) {
+                let mut kill = std::process::Command::new("sh");
+                let _may_have_exited = kill
+                    .args(["-c", "kill $0"])
+                    .arg(process.file_name())
+                    .output();
+            }
+        }
+    }
+
     fn remove_entries(&self, kind: &str) {
         for dir in [tmpfs_dir(), self.state_dir().join("secrets")] {
             for file in self.entry_files(&dir, kind) {

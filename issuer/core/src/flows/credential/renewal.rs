@@ -7,18 +7,17 @@
 
 use std::time::Duration;
 
-use super::{AccessDenied, CredentialError, GatewayCredential, Origin, ProofKind};
+use super::{AccessDenied, CredentialError, GatewayCredential, Login, Origin, ProofKind};
 use crate::cluster::Cluster;
 use crate::policy::revocation::RevocationCache;
 use crate::timestamp::Timestamp;
 
 impl Cluster {
-    /// Verifies a token that is presented as a renewal. It may have expired less than `grace` ago,
-    /// so that its client can learn whether any request is still open.
+    /// Verifies a token that is presented as a renewal. An expired one keeps nothing open, but lets
+    /// its client learn whether any request is still open, as during an outage of the provider.
     pub fn authenticate_renewal(
         &self,
         token: &str,
-        grace: Duration,
         revocations: &RevocationCache,
         now: Timestamp,
     ) -> Result<GatewayCredential, AccessDenied> {
@@ -26,14 +25,9 @@ impl Cluster {
         self.authorize(&renewal, revocations, now)?;
 
         match renewal.check_expiry(now) {
-            Ok(()) => {}
-            Err(CredentialError::Expired | CredentialError::NotRenewed(_)) => {
-                renewal.check_expiry(now - grace)?;
-            }
-            Err(error) => return Err(error.into()),
+            Ok(()) | Err(CredentialError::Expired | CredentialError::NotRenewed(_)) => Ok(renewal),
+            Err(error) => Err(error.into()),
         }
-
-        Ok(renewal)
     }
 }
 
@@ -68,11 +62,8 @@ impl GatewayCredential {
         grace: Duration,
         now: Timestamp,
     ) -> Result<(), AccessDenied> {
-        let login = match &self.origin {
-            // Each certificate of a workload is a session of its own, so it cannot be renewed.
-            Origin::Login(login) if login.is_workload => return Ok(()),
-            Origin::Login(login) => login,
-            Origin::Emergency(_) => return Ok(()),
+        let Some(login) = self.login_to_renew() else {
+            return Ok(());
         };
 
         if self.proof == ProofKind::Cookie && now >= login.not_after {
@@ -83,6 +74,22 @@ impl GatewayCredential {
         }
 
         Ok(())
+    }
+
+    /// If a request is *late*, returns the OIDC issuer URL of the provider that its renewal needs.
+    /// A request is late once its credential and its latest renewal have both expired.
+    pub fn awaited_provider(&self, renewed_until: Timestamp, now: Timestamp) -> Option<&str> {
+        let login = self.login_to_renew()?;
+        (now >= login.not_after.max(renewed_until)).then_some(&login.provider)
+    }
+
+    fn login_to_renew(&self) -> Option<&Login> {
+        match &self.origin {
+            // Each certificate of a workload is a session of its own, so it cannot be renewed.
+            Origin::Login(login) if login.is_workload => None,
+            Origin::Login(login) => Some(login),
+            Origin::Emergency(_) => None,
+        }
     }
 }
 
