@@ -215,8 +215,8 @@ pub struct InitArgs {
     /// directory.
     #[arg(long, value_name = "DIR", default_value = "/etc/kubernetes/gatepass")]
     pub apiserver_dir: PathBuf,
-    /// Fail closed: deny all Gatepass certificates while revocations cannot be read or the issuer
-    /// is unreachable.
+    /// Deny all Gatepass certificates after 10 seconds in which revocations cannot be read, instead
+    /// of 30. At a gateway, this includes break-glass.
     #[arg(long)]
     pub strict: bool,
     /// Algorithm of the generated CAs and certificates. An issuer of release 0.4.0 needs

@@ -22,8 +22,8 @@ authorizers:
     subjectAccessReviewVersion: v1
     matchConditionSubjectAccessReviewVersion: v1
     timeout: 3s
-    # Change this to `Deny` to reject these users while the issuer is unreachable. See docs/direct-mode.md.
-    failurePolicy: NoOpinion
+    # Reject these users while the issuer is unreachable, because some of them may be blocked.
+    failurePolicy: Deny
     # Caching is off, because the API server would miss a revocation while it uses a cached response. API servers older than
     # 1.34 always cache, so the TTLs are one second. A TTL of zero would select the default, which is at least 30 s.
     authorizedTTL: 1s

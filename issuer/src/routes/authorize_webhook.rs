@@ -11,7 +11,7 @@ use axum::response::{IntoResponse, Response};
 use gatepass_api::{Code, limit};
 use gatepass_core::encoding::escape::sanitize;
 use gatepass_core::policy::authorize::{
-    Decision, DenyReason, ReviewResponse, SubjectAccessReview, decide,
+    Decision, DenyReason, ReviewResponse, SubjectAccessReview, decide_with_cache,
 };
 use gatepass_transport::server::ClientName;
 use tokio::sync::Semaphore;
@@ -110,20 +110,16 @@ async fn decide_review(app: &App, request: Request) -> Result<Decision, Problem>
     let cluster = app.config.load_full().cluster.clone();
     let now = (app.clock)();
     app.statuses.mark_webhook_called();
-    let decision = app
-        .revocations
-        .query(now, |view| {
-            decide(
-                &user_info,
-                &cluster.id,
-                &cluster.hmac_keys,
-                cluster.providers(),
-                view,
-                now,
-            )
-        })
-        // On an error, the API server applies its `failurePolicy`.
-        .map_err(|stale| Problem::new(Code::RevocationViewStale, stale))?;
+    let decision = decide_with_cache(
+        &user_info,
+        &cluster.id,
+        &cluster.hmac_keys,
+        cluster.providers(),
+        &app.revocations,
+        now,
+    );
+    // On an error, the API server applies its `failurePolicy`.
+    let decision = decision.map_err(|stale| Problem::new(Code::RevocationViewStale, stale))?;
     if is_probe(&user_info) {
         return Ok(decision);
     }
@@ -136,7 +132,10 @@ async fn decide_review(app: &App, request: Request) -> Result<Decision, Problem>
             // Log the revocation's target type, such as user or group, to help an operator find the
             // revocation.
             DenyReason::Revoked { target, .. } => Some(target),
-            DenyReason::Forged | DenyReason::Expired(_) | DenyReason::TooLong => None,
+            DenyReason::Forged
+            | DenyReason::Expired(_)
+            | DenyReason::TooLong
+            | DenyReason::RevocationsUnknown => None,
         };
         let credential_id = user_info
             .credential_ids

@@ -164,6 +164,10 @@ impl Cluster {
 
         let token = caller.token_origin();
         check_not_revoked(&user, &session, Some(token), revocations, now)?;
+        // A gateway checks this for each request. An API server might never ask.
+        if !self.has_gateway {
+            revocations.check_recent(now)?;
+        }
 
         let scope_kind = match role_request {
             Some(request) => Some(self.grant_role(request, &user, &session, revocations, now)?),

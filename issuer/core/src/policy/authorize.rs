@@ -11,7 +11,9 @@ use gatepass_api::{GROUP_PREFIX, Marker};
 pub use review::{ReviewError, ReviewResponse, SubjectAccessReview};
 
 use crate::encoding::escape::sanitize;
-use crate::policy::revocation::{LoginSession, Principal, RevocationView};
+use crate::policy::revocation::{
+    LoginSession, Principal, RevocationCache, RevocationView, StaleView,
+};
 use crate::timestamp::Timestamp;
 use crate::token::marker::MarkerKeys;
 
@@ -72,6 +74,8 @@ pub enum DenyReason {
     Expired(Duration),
     /// The SubjectAccessReview exceeded the size limit, so its user is unknown.
     TooLong,
+    /// The view is too old to show that the user is not revoked.
+    RevocationsUnknown,
     Revoked {
         /// The kind of the revocation's target.
         target: &'static str,
@@ -94,6 +98,9 @@ impl fmt::Display for DenyReason {
             Self::TooLong => f.write_str(
                 "this request is too large to authorize; use shorter label or field \
                     selectors",
+            ),
+            Self::RevocationsUnknown => f.write_str(
+                "the issuer cannot read revocations, so it rejects this request; try again later",
             ),
             Self::Revoked {
                 reason,
@@ -149,6 +156,28 @@ impl<'a> UserInfo<'a> {
             UserOrigin::Forged
         }
     }
+}
+
+/// Decides a review with the cache. Once that is too old, a user who has logged in is denied. Other
+/// credentials must keep working, to repair the cluster, so only the known revocations apply to them.
+pub fn decide_with_cache<'a>(
+    user_info: &UserInfo<'_>,
+    cluster_id: &str,
+    keys: &MarkerKeys,
+    providers: impl Iterator<Item = &'a str> + Clone,
+    revocations: &RevocationCache,
+    now: Timestamp,
+) -> Result<Decision, StaleView> {
+    let decide = |view: &_| decide(user_info, cluster_id, keys, providers, view, now);
+    let decision = revocations.query(now, decide)?;
+
+    let may_be_revoked = decision == Decision::NoOpinion
+        && revocations.check_recent(now).is_err()
+        && matches!(user_info.origin(cluster_id, keys), UserOrigin::Gatepass(_));
+    if may_be_revoked {
+        return Ok(Decision::Deny(DenyReason::RevocationsUnknown));
+    }
+    Ok(decision)
 }
 
 /// `providers` are the OIDC issuer URLs of the cluster's identity providers.

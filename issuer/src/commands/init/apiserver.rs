@@ -42,15 +42,8 @@ fn authorization_config(options: &InitArgs, is_before_1_34: bool) -> String {
     // The substring matches both `cacheAuthorizedRequests` and `cacheUnauthorizedRequests`.
     let supported_lines = lines.filter(|line| !is_before_1_34 || !line.contains("orizedRequests:"));
     let text = supported_lines.collect::<String>();
-    let text = text.replace(
+    text.replace(
         DEFAULT_DIRECTORY,
         &options.apiserver_dir.display().to_string(),
-    );
-    if options.strict {
-        // Only the first authorizer, which handles users with Gatepass certificates, fails
-        // closed. The authorizer for all other users always fails open.
-        text.replacen("failurePolicy: NoOpinion", "failurePolicy: Deny", 1)
-    } else {
-        text
-    }
+    )
 }

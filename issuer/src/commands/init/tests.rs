@@ -132,10 +132,10 @@ fn listens_on_url_port() {
 }
 
 #[test]
-fn strict_also_sets_webhook_failure_policy() {
+fn webhook_fails_closed_only_for_gatepass_certificates() {
     let dir = tempfile::tempdir().unwrap();
     for (name, flags, mode, policy) in [
-        ("default", &[][..], "best-effort", "NoOpinion"),
+        ("default", &[][..], "best-effort", "Deny"),
         ("strict", &["--strict"], "strict", "Deny"),
     ] {
         let dir = dir.path().join(name);

@@ -3,7 +3,6 @@
 
 use std::collections::HashSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use gatepass_api::gateway::MESSAGE_PREFIX;
 
@@ -12,10 +11,6 @@ use crate::cluster::Cluster;
 use crate::policy::authorize::{DenyReason, allows_new_login};
 use crate::policy::revocation::{Denial, LoginSession, Principal, RevocationCache, RevocationView};
 use crate::timestamp::Timestamp;
-
-/// Maximum age of the revocation cache. If the cache is older, the gateway closes open requests and
-/// rejects new ones, except those of an emergency session.
-const MAX_CACHE_AGE: Duration = Duration::from_secs(30);
 
 /// Why an authenticated user's request is rejected or closed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -139,9 +134,7 @@ impl Cluster {
             )
         };
 
-        // Check the cache's age here, because with `revocation.mode: best-effort`, `query` would
-        // use a stale cache indefinitely.
-        let is_too_old = revocations.age(now).is_none_or(|age| age > MAX_CACHE_AGE);
+        let is_too_old = revocations.check_recent(now).is_err();
         if is_too_old && credential.needs_fresh_revocations() {
             return Err(stale());
         }

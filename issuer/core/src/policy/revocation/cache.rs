@@ -8,11 +8,13 @@ use crate::timestamp::Timestamp;
 
 /// The age after which a view is stale.
 pub const MAX_VIEW_AGE: Duration = Duration::from_secs(10);
+/// The age after which a view admits no login, whatever the [`Mode`].
+const MAX_AGE_FOR_LOGINS: Duration = Duration::from_secs(30);
 
 /// The issuer's behavior while it cannot read the revocations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// Keep using the last loaded revocations, and log that they are stale.
+    /// Keep using the last loaded revocations, for as long as [`RevocationCache::check_recent`] allows.
     BestEffort,
     /// While the view is stale, issue no certificates and respond to authorization requests with an
     /// error.
@@ -83,6 +85,16 @@ impl RevocationCache {
         }
 
         Ok(read(&state.view))
+    }
+
+    /// Fails if the view is too old to admit a user who has logged in. [`Self::query`] does not check
+    /// this, because the revocations that it knows must still apply to break-glass.
+    pub fn check_recent(&self, now: Timestamp) -> Result<(), StaleView> {
+        match self.age(now) {
+            None => Err(StaleView::NotLoaded),
+            Some(age) if age > MAX_AGE_FOR_LOGINS => Err(StaleView::TooOld(age)),
+            Some(_) => Ok(()),
+        }
     }
 
     /// The time since the view was last up to date; `None` before the first read.
