@@ -15,7 +15,7 @@ pub use names::{ForbiddenName, NameKind, reserved_prefix};
 pub use rule::{Condition, RequiredClaim, Rule};
 use serde_json::{Map, Value, json};
 pub use source::{NameSource, PrefixedClaim};
-use source::{TokenClaims, to_strings};
+use source::{TOO_MANY_VALUES_HINT, TokenClaims, to_strings};
 
 use crate::encoding::escape::sanitize;
 
@@ -90,6 +90,11 @@ pub enum Error {
         limit::NAMES / 1024
     )]
     ExtraTooLarge,
+    #[error(
+        "the ID token has no claim `{0}`, without which a block or a rule could miss you: \
+         {TOO_MANY_VALUES_HINT}"
+    )]
+    Omitted(String),
     #[error(transparent)]
     Forbidden(#[from] ForbiddenName),
 }
@@ -188,12 +193,8 @@ impl Mapping {
             self.uid.as_ref(),
         ];
 
-        let rule_expressions = self.rules.iter().filter_map(|rule| match rule {
-            Rule::Expression(condition) => Some(&condition.expression),
-            Rule::Claim(_) => None,
-        });
-        let expressions =
-            rule_expressions.chain(self.extra.iter().map(|(_, expression)| expression));
+        let extra_expressions = self.extra.iter().map(|(_, expression)| expression);
+        let expressions = self.rule_expressions().chain(extra_expressions);
         let expression_claims = expressions.flat_map(Expression::claims);
 
         sources
@@ -201,6 +202,13 @@ impl Mapping {
             .flatten()
             .flat_map(NameSource::claims)
             .chain(expression_claims)
+    }
+
+    fn rule_expressions(&self) -> impl Iterator<Item = &Expression> {
+        self.rules.iter().filter_map(|rule| match rule {
+            Rule::Expression(condition) => Some(&condition.expression),
+            Rule::Claim(_) => None,
+        })
     }
 
     /// Whether any rule or mapping names this claim.
@@ -309,6 +317,7 @@ impl Mapping {
             &self.other_username_prefixes,
         )?;
 
+        self.check_no_claim_is_omitted(token)?;
         let mut warnings = Vec::new();
         let groups = self.map_groups(token, &mut warnings)?;
         let missing_groups_claim = self.missing_groups_claim(token);
@@ -317,12 +326,6 @@ impl Mapping {
                 "you have no groups, because the ID token has no claim `{claim}`: {}{}",
                 token.missing_claim_hint(claim),
                 token.suggest_groups_claims()
-            ));
-        }
-        if let Some(claim) = self.distributed_claim_in_groups_expression(token) {
-            warnings.push(format!(
-                "you may lack groups, because the ID token has no claim `{claim}`: {}",
-                token.missing_claim_hint(claim)
             ));
         }
 
@@ -416,14 +419,17 @@ impl Mapping {
         token.get(claim).is_none().then(|| claim.clone())
     }
 
-    /// An expression may read optional claims, so only a distributed one means lost groups.
-    fn distributed_claim_in_groups_expression(&self, token: &TokenClaims<'_>) -> Option<&str> {
-        let Some(NameSource::Expression(expression)) = &self.groups else {
-            return None;
-        };
-        expression
-            .claims()
-            .find(|claim| token.is_distributed(claim))
+    /// A user whose groups the provider has omitted would escape a group's block, and any rule that
+    /// excludes a group.
+    fn check_no_claim_is_omitted(&self, token: &TokenClaims<'_>) -> Result<(), Error> {
+        let group_claims = self.groups.iter().flat_map(NameSource::claims);
+        let rule_claims = self.rule_expressions().flat_map(Expression::claims);
+
+        let mut claims = group_claims.chain(rule_claims);
+        match claims.find(|claim| token.is_distributed(claim)) {
+            Some(claim) => Err(Error::Omitted(claim.to_owned())),
+            None => Ok(()),
+        }
     }
 
     fn map_extra(

@@ -32,6 +32,10 @@ pub enum NameSource {
     Expression(Expression),
 }
 
+/// Advice for a claim that the token has only as a reference.
+pub(super) const TOO_MANY_VALUES_HINT: &str = "it has too many values, so the identity provider \
+    omits it. In Entra ID, choose \"Groups assigned to the application\" for this claim";
+
 impl NameSource {
     /// The prefix that all names from this source share; `None` if the source never returns a name.
     pub fn prefix(&self) -> Option<&str> {
@@ -201,9 +205,7 @@ impl<'a> TokenClaims<'a> {
     /// Advice on how to get a missing claim into the token.
     pub(super) fn missing_claim_hint(&self, claim: &str) -> String {
         if self.is_distributed(claim) {
-            return "it has too many values, so the identity provider omits it. In Entra ID, choose \
-                    \"Groups assigned to the application\" for this claim"
-                .into();
+            return TOO_MANY_VALUES_HINT.into();
         }
 
         if let Some((outer, _)) = claim.split_once('.')

@@ -256,22 +256,41 @@ async fn suggests_claims_that_may_hold_groups() {
 }
 
 #[tokio::test]
-async fn explains_distributed_or_nested_group_claims() {
+async fn refuses_a_user_whose_groups_the_provider_has_omitted() {
     // Entra ID sends this for a user with more than 200 groups.
-    let distributed_claims = json!({
+    let request = ExchangeRequest::with_claims(json!({
         "groups": null,
         "_claim_names": {"groups": "src1"},
         "_claim_sources": {"src1": {"endpoint": "https://x"}},
-    });
-    let response = TestIssuer::new()
-        .exchange(&ExchangeRequest::with_claims(distributed_claims))
-        .await;
-    let warning = response.assert_issued()["warnings"][0].as_str().unwrap();
-    assert!(
-        warning.contains("too many") && !warning.contains("mapper"),
-        "{warning}"
-    );
+    }));
+    let without_groups = |yaml: String| {
+        let lines = yaml.lines().filter(|line| !line.contains("groups: {claim"));
+        lines.map(|line| format!("{line}\n")).collect::<String>()
+    };
+    let rule = r#"claimValidationRules:
+    - {expression: "!('contractors' in claims.?groups.orValue([]))", message: no}
+    claimMappings:"#;
+    let mut excluded = ExchangeRequest::with_claims(request.claims.clone());
+    excluded.claims.as_object_mut().unwrap().remove("groups");
 
+    let mapped = TestIssuer::new().exchange(&request).await;
+    let with_rule =
+        TestIssuer::configured(|yaml| without_groups(yaml).replace("claimMappings:", rule));
+    for response in [mapped, with_rule.exchange(&excluded).await] {
+        response.assert_refused(403, "claim_rule_failed");
+        assert!(
+            response.body["detail"]
+                .to_string()
+                .contains("too many values")
+        );
+    }
+
+    let unused = TestIssuer::configured(without_groups);
+    unused.exchange(&request).await.assert_issued();
+}
+
+#[tokio::test]
+async fn explains_nested_group_claims() {
     // Keycloak puts roles in a nested claim.
     let roles = json!({"realm_access": {"roles": ["dev"]}});
     let issuer_with_groups_claim =
