@@ -355,10 +355,16 @@ impl Session {
 
         let missing: Vec<_> = required
             .iter()
-            .filter(|scope| !self.scopes.contains(scope))
+            .filter(|scope| !self.scopes.contains(scope) && !self.can_do_without(scope))
             .map(String::as_str)
             .collect();
         (!missing.is_empty()).then(|| missing.join(" "))
+    }
+
+    /// The only purpose of `offline_access` is a refresh token. If one cluster could demand it
+    /// anyway, a session that it shares would outlast a sign-out at Keycloak for the others too.
+    pub(crate) fn can_do_without(&self, scope: &str) -> bool {
+        scope == "offline_access" && self.refresh_token.is_some()
     }
 
     /// Whether `other` comes from the same login. Every login has a unique salt.

@@ -5,6 +5,7 @@ use serde_json::{Map, Value};
 
 /// The maximum document size in bytes, far above any realistic document.
 const MAX_DOCUMENT_LEN: usize = 512 * 1024;
+const KEYCLOAK_TOKEN_PATH: &str = "/protocol/openid-connect/token";
 
 /// Fetches one provider's keys over HTTPS, without following redirects.
 #[derive(Debug)]
@@ -42,16 +43,19 @@ pub enum FetchError {
     Keys(#[from] KeySetError),
 }
 
-/// Returns `scopes_supported` from the provider's metadata, if present.
+/// The scopes that a login may request by default: `scopes_supported` from the provider's metadata,
+/// if present.
+///
+/// Keycloak gives a refresh token without `offline_access`. With that scope, the token would outlast
+/// a sign-out and the realm's limits on sessions.
 pub(crate) fn supported_scopes(metadata: &Map<String, Value>) -> Option<Vec<String>> {
+    let token_endpoint = metadata.get("token_endpoint").and_then(Value::as_str);
+    let is_keycloak = token_endpoint.is_some_and(|url| url.ends_with(KEYCLOAK_TOKEN_PATH));
+
     let scopes = metadata.get("scopes_supported")?.as_array()?;
-    Some(
-        scopes
-            .iter()
-            .filter_map(Value::as_str)
-            .map(str::to_owned)
-            .collect(),
-    )
+    let scopes = scopes.iter().filter_map(Value::as_str);
+    let scopes = scopes.filter(|scope| !(is_keycloak && *scope == "offline_access"));
+    Some(scopes.map(str::to_owned).collect())
 }
 
 impl Fetcher {

@@ -200,6 +200,23 @@ async fn provider_is_failing_while_it_serves_no_key() {
     }
 }
 
+#[test]
+fn offers_no_offline_access_at_keycloak() {
+    for (path, expected) in [
+        ("/realms/a/protocol/openid-connect/token", &["openid"][..]),
+        ("/oauth2/v1/token", &["openid", "offline_access"]),
+    ] {
+        let metadata = json!({
+            "token_endpoint": format!("https://idp.test{path}"),
+            "scopes_supported": ["openid", "offline_access"],
+        });
+        assert_eq!(
+            supported_scopes(metadata.as_object().unwrap()).unwrap(),
+            expected
+        );
+    }
+}
+
 #[tokio::test]
 async fn caches_supported_scopes() {
     let provider = FakeProvider::start().await;

@@ -189,14 +189,15 @@ pub(super) async fn refresh_pins<'a>(
 /// scopes that the old session had are added, because the provider might reject others and fail
 /// this login. A cluster that needs more starts its own login.
 fn add_shared_scopes(ctx: &TrustedContext<'_>, scopes: &mut Vec<String>) -> Result<(), Error> {
-    let old_scopes = match ctx.session() {
-        Ok(Some(session)) => session.scopes,
-        Ok(None) | Err(_) => Vec::new(),
+    let old_session = ctx.session().ok().flatten();
+    let was_needed = |scope: &String| {
+        let session = old_session.as_ref();
+        session.is_some_and(|old| old.scopes.contains(scope) && !old.can_do_without(scope))
     };
 
     for issuer in ctx.issuers_sharing_session()? {
         for scope in issuer.identity_provider.scopes {
-            if old_scopes.contains(&scope) && !scopes.contains(&scope) {
+            if was_needed(&scope) && !scopes.contains(&scope) {
                 scopes.push(scope);
             }
         }
