@@ -153,7 +153,9 @@ async fn run_in_contexts<T>(
 
     let rows = for_each_cluster(contexts, async |context| {
         let reply = task(context, services, &batch).await;
-        Row::new(&context.name, context.issuer(), reply, services.clock.now())
+        let mut row = Row::new(&context.name, context.issuer(), reply, services.clock.now());
+        row.is_hidden = context.is_hidden;
+        row
     })
     .await;
 

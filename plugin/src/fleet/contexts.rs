@@ -4,6 +4,7 @@
 //! If a script hides the plugin's arguments, the context fails, and the user needs `--context` for
 //! it.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use gatepass_client::auth::batch::Batch;
@@ -29,6 +30,8 @@ use crate::kubernetes::target::Resolver;
 
 pub struct FleetContext {
     pub name: String,
+    /// Whether `name` is the server of a cluster that no context reaches.
+    pub is_hidden: bool,
     /// An error here is reported for this context only, and does not stop the command in other
     /// contexts.
     access: Result<Access, Error>,
@@ -90,9 +93,23 @@ impl CommandError for OpaqueUser {
     }
 }
 
+/// A Gatepass cluster that no context reaches, because another entry has taken its name.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the kubeconfig has the name {} more than once, and only its first entry is used",
+    Escaped(.0)
+)]
+struct HiddenCluster(String);
+
+impl CommandError for HiddenCluster {
+    fn hint(&self) -> Option<String> {
+        Some("rename or delete one of the entries, and run the command again".into())
+    }
+}
+
 /// Returns the selected contexts, sorted by name, and the names of the Gatepass contexts that were
 /// not selected. No other context is contacted, and no program that a kubeconfig names is run.
-/// `issuers` are the URLs of the trusted issuers.
+/// `issuers` are the URLs of the trusted issuers. A hidden cluster is named by its server, and fails.
 pub fn select(
     selection: &SelectionArgs,
     connection: &ConnectionArgs,
@@ -102,9 +119,7 @@ pub fn select(
 ) -> Result<(Vec<FleetContext>, Vec<String>), Error> {
     let path = connection.kubeconfig.as_ref().map(Path::new);
     let config = Config::read(path, resolver.env)?;
-    for warning in shadowing_warnings(&config, issuers) {
-        Terminal::NON_INTERACTIVE.say(&warning);
-    }
+    let hidden = hidden_clusters(&config.contexts, &config.shadowed, issuers);
 
     let mut contexts = config.contexts;
     contexts.retain(|context| is_gatepass(context, issuers));
@@ -153,6 +168,7 @@ pub fn select(
             }) if invocation.settings.issuer.is_none() && requested_names.is_empty() => {}
             access => selected.push(FleetContext {
                 name: name.into(),
+                is_hidden: false,
                 access,
             }),
         }
@@ -160,6 +176,22 @@ pub fn select(
 
     for (name, server) in opaque {
         add_opaque_context(&mut selected, name, server);
+    }
+
+    let mut skipped = Vec::new();
+    for (server, entry) in hidden {
+        let labels = labels(&entry.other);
+        let is_selected = requested_names.is_empty()
+            && (selection.selector.as_ref()).is_none_or(|selector| selector.matches(&labels));
+        if is_selected {
+            selected.push(FleetContext {
+                name: server.into(),
+                is_hidden: true,
+                access: Err(HiddenCluster(entry.name.clone()).into()),
+            });
+        } else {
+            skipped.push(server.to_owned());
+        }
     }
     selected.sort_by(|a, b| a.name.cmp(&b.name));
 
@@ -174,11 +206,8 @@ pub fn select(
         return Err(SelectionError::NoMatch.into());
     }
 
-    let skipped = names
-        .into_iter()
-        .filter(|name| selected.iter().all(|context| context.name != *name))
-        .map(str::to_owned)
-        .collect();
+    let is_skipped = |name: &&str| selected.iter().all(|context| context.name != *name);
+    skipped.extend(names.into_iter().filter(is_skipped).map(str::to_owned));
     Ok((selected, skipped))
 }
 
@@ -194,28 +223,21 @@ fn is_gatepass(context: &kubeconfig::Context, issuers: &[String]) -> bool {
             .any(|issuer| same_url(issuer, cluster.server()))
 }
 
-/// Names each Gatepass cluster that no context reaches, because another entry has taken its name.
-fn shadowing_warnings(config: &Config, issuers: &[String]) -> Vec<String> {
+/// By server, the `shadowed` entries of the Gatepass clusters that none of the `contexts` reaches.
+fn hidden_clusters<'a>(
+    contexts: &[kubeconfig::Context],
+    shadowed: &'a [kubeconfig::Context],
+    issuers: &[String],
+) -> BTreeMap<&'a str, &'a kubeconfig::Context> {
     let is_reached = |server| {
-        config.contexts.iter().any(|context| {
+        contexts.iter().any(|context| {
             same_url(context.cluster.server(), server) && is_gatepass(context, issuers)
         })
     };
 
-    let mut warnings = Vec::new();
-    for entry in &config.shadowed {
-        let server = entry.cluster.server();
-        if is_gatepass(entry, issuers) && !is_reached(server) {
-            warnings.push(format!(
-                "kubectl-gatepass: WARNING: {} is skipped, because the kubeconfig has the name {} \
-                 more than once, and only its first entry is used\n  next: rename or delete one \
-                 of the entries, and run the command again",
-                Escaped(server),
-                Escaped(&entry.name)
-            ));
-        }
-    }
-    warnings
+    let entries = shadowed.iter().filter(|entry| is_gatepass(entry, issuers));
+    let entries = entries.map(|entry| (entry.cluster.server(), entry));
+    entries.filter(|(server, _)| !is_reached(server)).collect()
 }
 
 /// The names given with `--contexts`. Fails if one of them is not among `known`.
@@ -256,6 +278,7 @@ fn add_opaque_context(selected: &mut Vec<FleetContext>, name: &str, server: &str
     };
     selected.push(FleetContext {
         name: name.into(),
+        is_hidden: false,
         access: Err(error.into()),
     });
 }
@@ -269,6 +292,7 @@ pub fn all(config: &Config, resolver: Resolver<'_>) -> Vec<FleetContext> {
         .filter(|context| context.user.exec.plugin_args().is_some())
         .map(|context| FleetContext {
             name: context.name.clone(),
+            is_hidden: false,
             access: Access::read(context, &ConnectionArgs::default(), resolver),
         })
         .collect()

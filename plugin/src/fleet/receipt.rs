@@ -183,6 +183,9 @@ pub struct Row<T> {
     pub issuer: Option<String>,
     /// The time at which the command finished in this cluster, by the local clock.
     time: String,
+    /// Whether `cluster` is the server of a cluster that no context reaches.
+    #[serde(skip)]
+    pub is_hidden: bool,
     #[serde(flatten)]
     pub reply: Reply<T>,
 }
@@ -201,6 +204,7 @@ impl<T> Row<T> {
                 .truncate_to_second()
                 .format(&Rfc3339)
                 .unwrap_or_default(),
+            is_hidden: false,
             reply,
         }
     }
@@ -349,6 +353,7 @@ impl<T: Serialize> Receipt<T> {
         let retryable: Vec<_> = clusters
             .iter()
             .filter(|row| !row.reply.outcome.is_success() && row.reply.outcome != Outcome::Refused)
+            .filter(|row| !row.is_hidden)
             .map(|row| row.cluster.as_str())
             .collect();
 

@@ -127,14 +127,11 @@ fn warns_if_a_repeated_name_hides_a_gatepass_cluster() {
         });
         let config = Config::parse(&config.to_string()).unwrap();
 
-        let warnings = shadowing_warnings(&config, &[eu.into(), us.into()]).concat();
+        let issuers = [eu.into(), us.into()];
+        let hidden = hidden_clusters(&config.contexts, &config.shadowed, &issuers);
 
-        match repeated_name {
-            Some(name) => {
-                assert!(warnings.contains(&format!("{us} is skipped")), "{warnings}");
-                assert!(warnings.contains(&format!("name {name} ")), "{warnings}");
-            }
-            None => assert_eq!(warnings, ""),
-        }
+        let names = hidden.iter().map(|(server, entry)| (*server, &*entry.name));
+        let expected = repeated_name.map(|name| (us, name));
+        assert_eq!(Vec::from_iter(names), Vec::from_iter(expected));
     }
 }
