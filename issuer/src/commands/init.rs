@@ -94,16 +94,25 @@ pub fn init(options: &InitArgs, now: Timestamp) -> Result<String, InitError> {
     ))?;
     let setup_line = write_configuration(&mut directory, options, Some(&cluster), now)?;
 
+    let token_secret = keys::unique_name("gatepass-issuer-token")?;
+
     // The options and the directory have proved usable, so the cluster may now change.
     let result = runtime.block_on(async {
-        let prepared = wait_for("the API server", cluster.prepare(options, now)).await?;
+        let prepared = wait_for(
+            "the API server",
+            cluster.prepare(options, &token_secret, now),
+        )
+        .await?;
         directory.write(&cluster.issuer_kubeconfig(&prepared.token))?;
         directory.finish()?;
-        Ok(prepared.admin_groups)
+        Ok(prepared)
     });
 
     match result {
-        Ok(admin_groups) => Ok(template::next_steps(options, &admin_groups, &setup_line)),
+        Ok(prepared) => {
+            let steps = template::next_steps(options, &prepared.admin_groups, &setup_line);
+            Ok(steps + &template::earlier_tokens_note(&prepared.earlier_token_secrets))
+        }
         Err(cause) if cluster.applied.is_empty() => Err(cause),
         Err(cause) => Err(InitError::ClusterChanged {
             cause: Box::new(cause),

@@ -17,8 +17,8 @@ use gatepass_enforcement::kubernetes::resource::ResourceClient;
 use gatepass_text::Reader;
 use gatepass_transport::api_server;
 use gatepass_transport::https::error_chain;
-use k8s_openapi::api::authentication::v1::{TokenRequest, TokenRequestSpec};
-use k8s_openapi::api::core::v1::ServiceAccount;
+use k8s_openapi::api::authentication::v1::{BoundObjectReference, TokenRequest, TokenRequestSpec};
+use k8s_openapi::api::core::v1::{Secret, ServiceAccount};
 use k8s_openapi::api::rbac::v1::{ClusterRole, ClusterRoleBinding};
 use kube::Client;
 use kube::api::{Api, ApiResource, DynamicObject, ListParams, Patch, PatchParams, PostParams};
@@ -39,6 +39,8 @@ const BREAK_GLASS_BINDING: &str = include_str!("../../../../deploy/break-glass/b
 pub(crate) const NAMESPACE: &str = "gatepass";
 /// The name of the service account, and the field manager for the objects that `init` applies.
 const ISSUER_NAME: &str = "gatepass-issuer";
+/// Marks the empty Secrets to which the issuer's tokens are bound. Deleting one ends its token.
+const TOKEN_LABEL: &str = "gatepass.dev/issuer-token";
 /// The group of the example sudo role in issuer.yaml. No user gets this group while that role is
 /// commented out.
 const SUDO_GROUP: &str = "gatepass:sudo:cluster-admin";
@@ -104,6 +106,8 @@ pub(super) struct Prepared {
     pub(super) token: Zeroizing<String>,
     /// The groups that this run bound to `cluster-admin`.
     pub(super) admin_groups: Vec<&'static str>,
+    /// The Secrets to which the tokens of earlier runs are bound.
+    pub(super) earlier_token_secrets: Vec<String>,
 }
 
 impl Cluster {
@@ -148,11 +152,13 @@ impl Cluster {
         OutputFile::secret("issuer.kubeconfig", format!("{kubeconfig:#}\n"))
     }
 
-    /// Creates the issuer's objects. A repeated call updates them and issues another token; earlier
-    /// tokens stay valid.
+    /// Creates the issuer's objects. A repeated call updates them and issues another token, which
+    /// is bound to the new Secret `token_secret`. Earlier tokens stay valid, because a running issuer
+    /// uses one.
     pub(super) async fn prepare(
         &mut self,
         options: &InitArgs,
+        token_secret: &str,
         now: Timestamp,
     ) -> Result<Prepared, ClusterError> {
         // Keep existing impersonation permissions, because another issuer that shares this service
@@ -167,11 +173,13 @@ impl Cluster {
             "gatewayBefore136"
         });
 
+        let earlier_token_secrets = token_secrets(&self.client).await?;
+
         // Request the token first, so that nothing is granted in a cluster that limits its lifetime.
-        for object in account_manifests() {
+        for object in account_manifests(token_secret) {
             self.apply(object).await?;
         }
-        let token = request_token(self.client.clone(), now).await?;
+        let token = request_token(self.client.clone(), token_secret, now).await?;
 
         for object in manifests(gateway_rule_set) {
             self.apply(object).await?;
@@ -190,6 +198,7 @@ impl Cluster {
         Ok(Prepared {
             token,
             admin_groups,
+            earlier_token_secrets,
         })
     }
 
@@ -243,8 +252,19 @@ async fn issuer_can_impersonate(client: &Client) -> Result<bool, kube::Error> {
     Ok(verbs.any(|verb| verb.starts_with("impersonate")))
 }
 
-/// Builds the service account and its namespace.
-fn account_manifests() -> [Value; 2] {
+async fn token_secrets(client: &Client) -> Result<Vec<String>, kube::Error> {
+    let secrets: Api<Secret> = Api::namespaced(client.clone(), NAMESPACE);
+    let secrets = secrets
+        .list(&ListParams::default().labels(TOKEN_LABEL))
+        .await?;
+    Ok(secrets
+        .into_iter()
+        .filter_map(|it| it.metadata.name)
+        .collect())
+}
+
+/// Builds the service account, its namespace, and the Secret for a new token.
+fn account_manifests(token_secret: &str) -> [Value; 3] {
     [
         json!({
             "apiVersion": "v1", "kind": "Namespace",
@@ -253,6 +273,10 @@ fn account_manifests() -> [Value; 2] {
         json!({
             "apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": ISSUER_NAME, "namespace": NAMESPACE},
             "automountServiceAccountToken": false,
+        }),
+        json!({
+            "apiVersion": "v1", "kind": "Secret",
+            "metadata": {"name": token_secret, "namespace": NAMESPACE, "labels": {TOKEN_LABEL: "true"}},
         }),
     ]
 }
@@ -358,11 +382,21 @@ async fn wait_for_crd(client: &Client) -> Result<(), ClusterError> {
     Ok(result.map_err(|_| ClusterError::CrdNotServed)??)
 }
 
-async fn request_token(client: Client, now: Timestamp) -> Result<Zeroizing<String>, ClusterError> {
+async fn request_token(
+    client: Client,
+    secret: &str,
+    now: Timestamp,
+) -> Result<Zeroizing<String>, ClusterError> {
     let accounts: Api<ServiceAccount> = Api::namespaced(client, NAMESPACE);
     let request = TokenRequest {
         spec: TokenRequestSpec {
             expiration_seconds: Some(TOKEN_LIFETIME.as_secs().cast_signed()),
+            bound_object_ref: Some(BoundObjectReference {
+                api_version: Some("v1".into()),
+                kind: Some("Secret".into()),
+                name: Some(secret.into()),
+                uid: None,
+            }),
             ..TokenRequestSpec::default()
         },
         ..TokenRequest::default()

@@ -317,3 +317,19 @@ pub(super) fn next_steps(options: &InitArgs, admin_groups: &[&str], setup_line: 
         },
     )
 }
+
+/// Tells the operator how to end the tokens that are bound to these Secrets, if there are any.
+pub(super) fn earlier_tokens_note(secrets: &[String]) -> String {
+    if secrets.is_empty() {
+        return String::new();
+    }
+
+    let names: Vec<_> = secrets.iter().map(|name| argument(name, "NAME")).collect();
+    format!(
+        "\nThe tokens from earlier runs of `init` stay valid, as an upgrade needs. Only after a theft, \
+         and once every\nissuer of this cluster runs with the new issuer.kubeconfig, end them:\
+         \n     kubectl --namespace {} delete secret {}\n",
+        super::NAMESPACE,
+        names.join(" ")
+    )
+}
