@@ -26,11 +26,6 @@ priority:
 keyRotation:
   interval: 90d
 
-gateway:
-  streams:
-    # Disabling an account at the identity provider also closes its shells and watches. So does an outage of the provider.
-    requireRenewal: true
-
 # Members of dev can be administrators for 30 minutes, if a member of oncall approves. See docs/sudo.md.
 # sudo:
 # - role: admin

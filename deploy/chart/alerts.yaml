@@ -26,6 +26,13 @@ groups:
     annotations:
       summary: An API server does not call the authorization webhook, so revoked users may still have access
       description: The issuer's log and `gatepass-issuer check --online` name the cause. See docs/direct-mode.md#check-that-revocation-works.
+  - alert: GatepassManyRevocations
+    expr: gatepass_revocations > 2000
+    for: 1h
+    labels: {severity: warning}
+    annotations:
+      summary: The cluster has over 2,000 revocations, which makes them slower to read during an incident
+      description: Look for a job that blocks the same users again and again, with `kubectl gatepass revocations`. See docs/revocation.md.
   - alert: GatepassAuditRefused
     expr: increase(gatepass_certificates_total{outcome="audit_unavailable"}[10m]) > 0
     labels: {severity: critical}

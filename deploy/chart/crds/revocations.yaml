@@ -186,7 +186,8 @@ spec:
                 format: date-time
                 description: >-
                   When the revocation expires and is deleted, as an RFC 3339 time. By default it never expires, except that a session's
-                  revocation expires after 30 days, the maximum session lifetime.
+                  revocation expires after 30 days, the maximum session lifetime. An expired block still denies the logins from before
+                  its expiry, and is deleted 30 days later.
                 maxLength: 64
                 pattern: *time
           status:
@@ -223,7 +224,7 @@ spec:
                 type: array
                 description: >-
                   `Accepted` is `False` if the issuer ignores this revocation, and its message says why. The reason `UnknownName` means
-                  that no issuer has seen the target; the message lists similar names. `OtherSpellings` lists, as JSON, other spellings of
+                  that no issuer has seen the target; the message lists similar names. `OtherSpellings` lists, as JSON, other names of
                   the target that were not revoked as strictly. `AccountsRevoked` is `False` if there are too many accounts.
                   `StreamsClosed` is `False` in direct mode, where open watches and shells outlast the revocation.
                   `ProbeFailed` records that an API server did not call the webhook while the revocation was new.

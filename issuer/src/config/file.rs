@@ -386,9 +386,9 @@ pub struct Revocation {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum Mode {
-    /// Keep using the last known revocations. The gateway still fails closed: it rejects new
-    /// requests after 10 seconds if its watch is disconnected, and all requests after 30 seconds.
-    /// Only break-glass keeps working.
+    /// Keep using the last known revocations, but refuse users who have logged in after 30 seconds.
+    /// The gateway rejects their new requests after 10 seconds if its watch is disconnected.
+    /// Break-glass keeps working.
     #[default]
     BestEffort,
     /// Stop issuing certificates, and fail gateway and authorization webhook requests, when the

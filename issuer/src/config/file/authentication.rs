@@ -205,7 +205,7 @@ pub struct Client {
     pub public_client_secret: Option<String>,
     /// The scopes that the plugin requests. Must include `openid`. Defaults to `openid` plus those
     /// of the following that the provider supports: `offline_access`, `groups`, and the standard
-    /// scopes for the mapped claims.
+    /// scopes for the mapped claims. With Keycloak, `offline_access` is left out.
     #[serde(default, deserialize_with = "values::scopes")]
     pub scopes: Option<Vec<String>>,
     /// Additional authorization request parameters. For example, some providers issue refresh
