@@ -10,6 +10,7 @@ mod gke;
 pub(crate) mod helm;
 pub(crate) mod manual;
 mod migration;
+mod offboarding;
 mod packages;
 mod playground;
 mod recording;

@@ -1,5 +1,6 @@
 //! Revocation objects, and their enforcement through the authorization webhook.
 
+mod blocks;
 mod names;
 mod partition;
 mod pipeline;

@@ -238,7 +238,7 @@ fn revocation_errors() {
         },
         NotSeen {
             note: "Not seen here since 2026-09-21T14:13:20Z. Similar names: dana.".into(),
-            names: "user-6k5wm5tr".into(),
+            hint: "HINT".into(),
         },
         NothingMatches,
         NoCertificate(path()),

@@ -353,16 +353,20 @@ fn sidecar_probes_the_configured_key() {
 
 #[test]
 #[ignore = "chart: needs Helm"]
-fn template_requires_renewal() {
-    let config_map = render("ConfigMap", "--set=gateway.streams.requireRenewal=true");
-    let config = config_map["data"]["issuer.yaml"]
-        .as_str()
-        .expect("the configuration");
-    let config: Value = serde_saphyr::from_str(config).expect("YAML");
-    assert_eq!(
-        config["gateway"],
-        json!({"streams": {"requireRenewal": true, "renewalGrace": "2m"}})
-    );
+fn template_requires_renewal_unless_that_is_turned_off() {
+    let on = json!({"requireRenewal": true, "renewalGrace": "2m"});
+    let off = json!({"requireRenewal": false});
+
+    for (flag, expected) in [
+        ("--set=name=prod", &on),
+        ("--set=gateway.streams.requireRenewal=null", &on),
+        ("--set=gateway.streams.requireRenewal=false", &off),
+    ] {
+        let config_map = render("ConfigMap", flag);
+        let config = config_map["data"]["issuer.yaml"].as_str();
+        let config: Value = serde_saphyr::from_str(config.expect("a string")).expect("YAML");
+        assert_eq!(config["gateway"]["streams"], *expected, "{flag}");
+    }
 }
 
 #[test]
@@ -371,16 +375,16 @@ fn template_omits_disabled_bearer_tokens() {
     // Older replicas reject the `bearerTokens` key, so the chart omits it when it is off. Helm
     // reads `off` in a values file as `false`.
     for (mode, expected) in [
-        ("off", json!({})),
-        ("false", json!({})),
-        ("whenNeeded", json!({"bearerTokens": "whenNeeded"})),
-        ("always", json!({"bearerTokens": "always"})),
+        ("off", Value::Null),
+        ("false", Value::Null),
+        ("whenNeeded", json!("whenNeeded")),
+        ("always", json!("always")),
     ] {
         let config_map = render("ConfigMap", &format!("--set=gateway.bearerTokens={mode}"));
         let config = config_map["data"]["issuer.yaml"]
             .as_str()
             .expect("the configuration");
         let config: Value = serde_saphyr::from_str(config).expect("YAML");
-        assert_eq!(config["gateway"], expected, "{mode}");
+        assert_eq!(config["gateway"]["bearerTokens"], expected, "{mode}");
     }
 }

@@ -177,11 +177,11 @@ fn discarded_values_cause_a_warning() {
             "idp.groupsPrefix has no effect",
         ),
         (
-            json!({"apiServer": "https://api", "gateway": {"streams": {"requireRenewal": true}}}),
-            "gateway.streams.requireRenewal has no effect",
+            json!({"apiServer": "https://api", "gateway": {"streams": {"renewalGrace": "30s"}}}),
+            "gateway.streams.renewalGrace has no effect",
         ),
         (
-            json!({"gateway": {"streams": {"renewalGrace": "30s"}}}),
+            json!({"gateway": {"streams": {"requireRenewal": false, "renewalGrace": "30s"}}}),
             "gateway.streams.renewalGrace has no effect",
         ),
         (

@@ -123,7 +123,7 @@ fn values_map_entra_tokens() {
         renamed.contains(&format!("groups uid {OBJECT_ID}")),
         "{renamed}"
     );
-    let too_many_groups = map(json!({"_claim_names": {"groups": "src1"}})).expect("a login");
+    let too_many_groups = map(json!({"_claim_names": {"groups": "src1"}})).expect_err("a refusal");
     assert!(
         too_many_groups.contains("Groups assigned to the application"),
         "{too_many_groups}"

@@ -54,13 +54,11 @@ fn accounts() -> [(&'static str, Value); 8] {
 enum Outcome {
     /// Both refuse the account, and Gatepass gives this reason.
     Refused(&'static str),
-    /// A documented difference: only Gatepass admits the account, with a warning and no groups.
-    DistributedGroups,
     /// A documented difference: only the API server admits the account.
     ReservedName,
 }
 
-use Outcome::{DistributedGroups, Refused, ReservedName};
+use Outcome::{Refused, ReservedName};
 
 #[derive(Debug, PartialEq)]
 struct Identity {
@@ -115,7 +113,7 @@ impl Migration {
         Self::install(dir, idp, cluster, &values, extra_scopes)
     }
 
-    /// Pastes the API server's entry, and adds the manual's rule against distributed groups.
+    /// Pastes the API server's entry.
     fn from_entry(
         name: &'static str,
         mut entry: Value,
@@ -133,8 +131,6 @@ impl Migration {
             .shared_cluster()
             .another_with_jwt_auth(&dir.join("cluster"), &json!([entry]));
 
-        let rules = entry["claimValidationRules"].as_array_mut().expect("rules");
-        rules.push(guide::distributed_groups_rule());
         let values = guide::values_for_entry(entry, extra_scopes);
         Self::install(dir, idp, cluster, &values, extra_scopes)
     }
@@ -200,9 +196,6 @@ impl Migration {
             let is_expected = match (expected, &before, &after) {
                 (None, Some(before), Some(after)) => before == after,
                 (Some(Refused(reason)), None, None) => messages.contains(reason),
-                (Some(DistributedGroups), None, Some(after)) => {
-                    after.groups.is_empty() && messages.contains("too many values")
-                }
                 (Some(ReservedName), Some(_), None) => messages.contains("reserved prefix"),
                 _ => false,
             };
@@ -273,7 +266,7 @@ fn claim_flags_keep_identities() {
     migration.compare(&[
         ("no-name", Refused("no claim `preferred_username`")),
         ("reserved", ReservedName),
-        ("distributed", DistributedGroups),
+        ("distributed", Refused("too many values")),
     ]);
 }
 
@@ -296,7 +289,7 @@ fn all_flags_keep_identities_and_refusals() {
         ("unverified", Refused("`email_verified`")),
         ("no-domain", Refused("the claim `hd`")),
         ("no-name", Refused("no claim `email`")),
-        ("distributed", DistributedGroups),
+        ("distributed", Refused("too many values")),
     ]);
     migration.assert_documented_outsider_is_refused();
 
@@ -329,7 +322,7 @@ fn pasted_configuration_keeps_identities_and_refusals() {
         ("outsider", Refused("no partners")),
         ("unverified", Refused("verify it")),
         ("no-name", Refused("no claim `preferred_username`")),
-        ("distributed", Refused("too many groups")),
+        ("distributed", Refused("too many values")),
     ]);
 }
 

@@ -23,7 +23,14 @@ fn documented_queries_find_requests_and_revokers() {
     let alice = world.machine_via_gateway("alice");
     alice.whoami();
     alice
-        .gatepass(&["revoke", "--user", "mallory", "--reason", "a test"])
+        .gatepass(&[
+            "revoke",
+            "--user",
+            "mallory",
+            "--allow-unknown",
+            "--reason",
+            "a test",
+        ])
         .expect_ok();
     alice
         .gatepass(&["unrevoke", "--user", "mallory"])

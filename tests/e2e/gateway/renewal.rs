@@ -24,10 +24,10 @@ static DIRS: TestDirs = TestDirs::new("stream_renewal");
 /// `renewalGrace`, in seconds.
 pub(crate) const BOUND: u64 = 60 + 60 + 30;
 
-/// Requires renewals, with the shortest lifetimes.
+/// Enables the gateway, with the shortest lifetimes.
 pub(crate) fn require_renewal(setup: &IssuerSetup) {
     setup.edit(|config| {
-        config["gateway"] = json!({"streams": {"requireRenewal": true, "renewalGrace": "30s"}});
+        config["gateway"] = json!({"streams": {"renewalGrace": "30s"}});
         config["certificate"]["ttl"] = "1m".into();
         config["authentication"]["jwt"][0]["maxTokenAge"] = "1m".into();
     });
@@ -95,9 +95,7 @@ pub(crate) const WATCH: [&str; 3] = ["get", "configmaps", "--watch"];
 
 #[test]
 fn background_process_runs_from_login_to_logout() {
-    let world = World::with_setup(&DIRS, "lifecycle", |setup| {
-        setup.edit(|config| config["gateway"] = json!({"streams": {"requireRenewal": true}}));
-    });
+    let world = World::behind_gateway(&DIRS, "lifecycle");
     world.idp.set_user("wanda", &json!({}));
     allow_watches(&world.cluster, "wanda");
     let wanda = world.machine_via_gateway("wanda");
@@ -181,9 +179,7 @@ fn background_process_outlives_the_terminal() {
 #[test]
 fn next_command_starts_process_if_none_works() {
     let mut world = World::with_setup(&DIRS, "handover", |setup| {
-        setup.edit(|config| {
-            config["gateway"] = json!({"streams": {"requireRenewal": true, "renewalGrace": "30s"}})
-        });
+        setup.edit(|config| config["gateway"] = json!({"streams": {"renewalGrace": "30s"}}));
     });
     let alice = world.machine_via_gateway("alice");
     alice.whoami();
@@ -319,7 +315,9 @@ fn reports_nothing_once_requirement_is_off() {
     until("the process fails", || {
         renewal_status(&alice)["failure"].is_object()
     });
-    world.issuer.edit(|config| config["gateway"] = json!({}));
+    world
+        .issuer
+        .edit(|config| config["gateway"] = json!({"streams": {"requireRenewal": false}}));
     world.issuer.start_again();
     assert!(
         !alice

@@ -1,4 +1,4 @@
-//! What a failed `init` leaves in the cluster and in its directory.
+//! What a failed or repeated `init` leaves in the cluster and in its directory.
 
 use std::fs;
 use std::path::Path;
@@ -10,6 +10,8 @@ use harness::system::paths::binary;
 use harness::system::process::{combined_output, until};
 use harness::system::test_dirs::TestDirs;
 use serde_json::json;
+
+use crate::deploy::manual::block_with;
 
 static DIRS: TestDirs = TestDirs::new("init");
 const IDP: &str = "https://localhost:1";
@@ -86,4 +88,62 @@ fn grants_nothing_where_token_lifetimes_are_limited() {
 
     assert!(error.contains("limits service account tokens"), "{error}");
     assert_eq!(gatepass_objects(&cluster), ["namespace/gatepass"]);
+}
+
+fn has_access(cluster: &Cluster, dir: &Path) -> bool {
+    let kubeconfig = dir.join("issuer.kubeconfig");
+    let list = cluster.kubectl(&kubeconfig, &["get", "revocations"]);
+    list.status.success()
+}
+
+#[test]
+fn earlier_token_works_until_the_printed_deletion() {
+    let dir = DIRS.dir("tokens");
+    let cluster = Cluster::start(&dir.join("cluster"));
+    let [old, new] = ["old", "new"].map(|name| dir.join(name));
+    let [first, second] =
+        [&old, &new].map(|dir| combined_output(&init(&cluster.admin_kubeconfig(), dir, IDP)));
+    assert!(!first.contains("delete"), "{first}");
+    until("the old token works", || has_access(&cluster, &old));
+
+    let (_, deletion) = second.rsplit_once("kubectl ").expect("a command");
+    cluster.admin_ok(&Vec::from_iter(deletion.split_whitespace()));
+
+    until("the old token is refused", || !has_access(&cluster, &old));
+    assert!(has_access(&cluster, &new));
+}
+
+#[test]
+fn steps_after_a_theft_end_a_token_that_is_bound_to_nothing() {
+    let dir = DIRS.dir("theft");
+    let cluster = Cluster::start(&dir.join("cluster"));
+    assert!(
+        init(&cluster.admin_kubeconfig(), &dir.join("old"), IDP)
+            .status
+            .success()
+    );
+    let token = cluster.admin_ok(&["--namespace=gatepass", "create", "token", "gatepass-issuer"]);
+    let stolen_works = || {
+        let list = ["get", "revocations", "--token", token.trim()];
+        let kubeconfig = dir.join("old/issuer.kubeconfig");
+        cluster.kubectl(&kubeconfig, &list).status.success()
+    };
+    until("the stolen token works", stolen_works);
+
+    let steps = block_with("docs/outside-the-cluster.md", "delete serviceaccount");
+    let deletion = steps
+        .lines()
+        .find(|line| line.contains("delete serviceaccount"));
+    let words = deletion.expect("a command").split_whitespace().skip(1);
+    cluster.admin_ok(&Vec::from_iter(words.filter(|word| *word != "&&")));
+    assert!(
+        init(&cluster.admin_kubeconfig(), &dir.join("new"), IDP)
+            .status
+            .success()
+    );
+
+    until("the new token works", || {
+        has_access(&cluster, &dir.join("new"))
+    });
+    until("the stolen token is refused", || !stolen_works());
 }

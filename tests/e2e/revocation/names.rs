@@ -20,14 +20,14 @@ use crate::fleet::allow_revoking;
 static DIRS: TestDirs = TestDirs::new("revoked-names");
 
 /// Gives the account a username at the identity provider, and returns a machine for it.
-fn machine_as(world: &World, account: &str, username: &str) -> Machine {
+pub(super) fn machine_as(world: &World, account: &str, username: &str) -> Machine {
     world.idp.set_user(account, &json!({"username": username}));
     let machine = world.machine_without_desktop(account);
     machine.write_kubeconfig(&kubeconfig(vec![world.issuer.gateway_entry("here")]));
     machine
 }
 
-fn rename(world: &World, account: &str, username: &str) {
+pub(super) fn rename(world: &World, account: &str, username: &str) {
     world.idp.set_user(account, &json!({"username": username}));
 }
 
@@ -70,6 +70,7 @@ fn spelling_seen_by_another_replica_must_be_revoked_too() {
     let revoke = ["revoke", "--user=nils", "--block"];
     let printed = r#"kubectl gatepass revoke --user="Nils@example.com" --block --exact"#;
     operator.run(&revoke).expect_refused(&[printed]);
+    let revoke = [&revoke[..], &["--allow-unknown"]].concat();
     operator
         .run(&[&revoke[..], &["--exact"]].concat())
         .expect_ok();
@@ -119,7 +120,7 @@ fn block_learns_account_from_refused_login() {
     let hana = machine_as(&world, "hana", "hana");
     let operator = Operator::new(&world);
     let revoked = operator
-        .run(&["revoke", "--user=hana", "--block"])
+        .run(&["revoke", "--user=hana", "--block", "--allow-unknown"])
         .expect_ok();
     assert!(
         revoked.stdout.contains("No account was found"),
@@ -309,6 +310,7 @@ fn blocks_work_across_releases() {
         "revoke",
         "--user=hana",
         "--block",
+        "--allow-unknown",
         "--account=wgpt3ylysjjcwdof44ls52t7nq,https://idp.example.com,uid",
     ];
     Operator::new(&world).run(&revoke).expect_ok();

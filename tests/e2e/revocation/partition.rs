@@ -37,7 +37,7 @@ fn partitioned_replica_does_not_delay_revocation() {
         &world.dir.join("best-effort-api"),
         &best_effort_replica.api_server_files,
     );
-    let strict_api = connected_api.another_strict_api_server(
+    let strict_api = connected_api.another_api_server(
         &world.dir.join("strict-api"),
         &strict_replica.api_server_files,
     );

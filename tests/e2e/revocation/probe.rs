@@ -38,7 +38,9 @@ fn closed_port_fails_revoke_and_check_until_it_opens() {
     world.cluster.allow_list_pods("dev");
     let alice = CertClient::from_machine(&world.machine("alice"), &world.issuer, &world.cluster);
 
-    operator.run(&["revoke", "--user", "bob"]).expect_ok();
+    operator
+        .run(&["revoke", "--user", "bob", "--allow-unknown"])
+        .expect_ok();
     let metrics = world.issuer.metrics();
     assert!(metrics.contains(r#"{decision="deny"} 0"#), "{metrics}");
 

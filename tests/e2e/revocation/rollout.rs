@@ -34,7 +34,7 @@ impl Rollout {
             let file = setup.api_server_files().join("authorization.yaml");
             let text = fs::read_to_string(&file).expect("init wrote the file");
             let text = text.replace("timeout: 3s", "timeout: 30s").replacen(
-                "Policy: NoOpinion",
+                "Policy: Deny",
                 &format!("Policy: {failure_policy}"),
                 1,
             );
@@ -80,8 +80,8 @@ impl Rollout {
 }
 
 #[test]
-fn blocked_user_stays_out_with_the_default_policy() {
-    let rollout = Rollout::start("default-policy", "authorize.kubeconfig", "NoOpinion");
+fn blocked_user_stays_out_even_if_the_webhook_fails_open() {
+    let rollout = Rollout::start("fail-open", "authorize.kubeconfig", "NoOpinion");
     let alice = rollout.alice();
     let successor = rollout.world.issuer.replica("successor");
     // `revoke` waits for the webhook probe, whose call must not be taken for Alice's.
@@ -98,8 +98,8 @@ fn blocked_user_stays_out_with_the_default_policy() {
 }
 
 #[test]
-fn user_gets_in_with_the_strict_policy_although_a_client_delays_the_stop() {
-    let rollout = Rollout::start("strict-policy", "authorize.kubeconfig", "Deny");
+fn user_gets_in_although_a_client_delays_the_stop() {
+    let rollout = Rollout::start("default-policy", "authorize.kubeconfig", "Deny");
     let (alice, issuer) = (rollout.alice(), &rollout.world.issuer);
     let successor = issuer.replica("successor");
 

@@ -52,8 +52,8 @@ fn exists(world: &World, name: &str) -> bool {
 }
 
 #[test]
-fn needs_only_permission_to_delete() {
-    let (world, alice) = help_desk("role", "delete");
+fn needs_no_permission_to_list() {
+    let (world, alice) = help_desk("role", "get,delete");
     create(&world, "plain", &[]);
 
     alice.gatepass(&["unrevoke", "plain"]).expect_ok();
@@ -63,7 +63,7 @@ fn needs_only_permission_to_delete() {
 
 #[test]
 fn deletes_everything_and_then_waits_for_finalizers() {
-    let (world, alice) = help_desk("finalizer", "list,delete");
+    let (world, alice) = help_desk("finalizer", "get,list,delete");
 
     for selection in SELECTIONS {
         create(&world, "kept", &["example.com/audit"]);
@@ -90,7 +90,7 @@ fn deletes_everything_and_then_waits_for_finalizers() {
 
 #[test]
 fn reports_what_it_did_not_delete() {
-    let (world, alice) = help_desk("kept", "list,delete");
+    let (world, alice) = help_desk("kept", "get,list,delete");
     create(&world, "kept", &["example.com/keep"]);
     create(&world, "plain", &[]);
 
@@ -110,4 +110,16 @@ fn reports_what_it_did_not_delete() {
         .gatepass(&["unrevoke", "plain", "tpyo", "--all-contexts"])
         .expect_ok();
     assert!(run.stderr.contains("no revocation named tpyo"));
+}
+
+#[test]
+fn keeps_a_block_without_permission_to_replace_it() {
+    let (world, alice) = help_desk("no-create", "get,list,delete");
+    let spec = json!({"target": {"user": "former-colleague"}, "blockIssuance": true});
+    world.cluster.revoke("block", &spec);
+
+    for selection in SELECTIONS {
+        assert!(!alice.gatepass(&["unrevoke", "block", selection]).ok);
+        assert!(exists(&world, "block"));
+    }
 }

@@ -28,19 +28,16 @@ struct Statuses {
 }
 
 #[test]
-fn issuer_outage_blocks_users_only_in_strict_mode() {
+fn issuer_outage_locks_out_only_gatepass_logins() {
     let mut world = World::with_webhooks(&DIRS, "outage", |_| {});
-    let best_effort_api = &world.cluster;
-    let api_server_files = world.issuer.dir().join("apiserver");
-    let strict_api =
-        best_effort_api.another_strict_api_server(&world.dir.join("strict-api"), &api_server_files);
+    let cluster = &world.cluster;
     for group in ["dev", "gatepass:break-glass"] {
-        best_effort_api.allow_list_pods(group);
+        cluster.allow_list_pods(group);
     }
-    let alice = CertClient::from_machine(&world.machine("alice"), &world.issuer, best_effort_api);
-    let bob = CertClient::from_machine(&world.machine("bob"), &world.issuer, best_effort_api);
+    let alice = CertClient::from_machine(&world.machine("alice"), &world.issuer, cluster);
+    let bob = CertClient::from_machine(&world.machine("bob"), &world.issuer, cluster);
     let spec = json!({"target": {"user": "bob"}, "loggedInBefore": "2100-01-01T00:00:00Z"});
-    best_effort_api.revoke("bob", &spec);
+    cluster.revoke("bob", &spec);
     let (_, response) = bob.wait_for_status(403, Instant::now());
     assert!(
         response
@@ -96,26 +93,23 @@ fn issuer_outage_blocks_users_only_in_strict_mode() {
             "{phase}: a user without permissions"
         );
     };
-    assert_statuses("issuer running", &probe(best_effort_api), 200, 403, 403);
-    assert_statuses("issuer running, strict", &probe(&strict_api), 200, 403, 403);
+    assert_statuses("issuer running", &probe(cluster), 200, 403, 403);
     // First the issuer refuses connections. Then it hangs, and each SubjectAccessReview times out
     // after three seconds. If the webhook call fails, the API server returns 500 instead of 403 for
     // a request that it does not allow.
     world.issuer.shut_down();
-    assert_statuses("issuer stopped", &probe(best_effort_api), 200, 200, 500);
-    assert_statuses("issuer stopped, strict", &probe(&strict_api), 500, 500, 500);
+    assert_statuses("issuer stopped", &probe(cluster), 500, 500, 500);
     world.issuer.start_again();
     world.issuer.signal("STOP");
-    assert_statuses("issuer hung", &probe(best_effort_api), 200, 200, 500);
-    assert_statuses("issuer hung, strict", &probe(&strict_api), 500, 500, 500);
+    assert_statuses("issuer hung", &probe(cluster), 500, 500, 500);
     world.issuer.signal("CONT");
     bob.wait_for_status(403, Instant::now());
-    assert_statuses("issuer recovered", &probe(best_effort_api), 200, 403, 403);
+    assert_statuses("issuer recovered", &probe(cluster), 200, 403, 403);
 }
 
 #[test]
 fn oversized_request_cannot_bypass_revocation() {
-    // With the default `failurePolicy`, a failed webhook call does not deny the request, so an
+    // With `failurePolicy: NoOpinion`, a failed webhook call does not deny the request, so an
     // attacker could try to make the call fail.
     let world = World::with_webhooks(&DIRS, "oversized", |_| {});
     world.cluster.allow_list_pods("dev");
@@ -391,15 +385,15 @@ fn logout_revokes_stolen_certificates() {
 fn revoke_is_confirmed_before_the_first_request() {
     let world = World::with_webhooks(&DIRS, "unknown", |_| {});
     let operator = Operator::new(&world);
-    operator.run(&["revoke", "--user", "bob"]).expect_ok();
+    operator
+        .run(&["revoke", "--user", "bob", "--allow-unknown"])
+        .expect_ok();
     assert_eq!(world.machine("alice").whoami()["username"], "alice");
     // This second replica also watches revocations, but has seen no usernames and no webhook calls.
     let _other_replica = world.issuer.replica("other");
-    let output = operator
+    operator
         .run(&["revoke", "--user", "alcie"])
-        .expect_ok()
-        .stderr;
-    assert!(output.contains("Similar names: alice.\n"), "{output}");
+        .expect_refused(&["Similar names: alice.\n"]);
     let output = operator
         .run(&["revoke", "--user", "alice"])
         .expect_ok()
@@ -440,7 +434,7 @@ fn revocation_commands_require_rbac_permission() {
     }
 }
 
-/// A call that is sent while its connection closes is lost, and RBAC alone then decides.
+/// A call that is sent while its connection closes is lost, and the request then fails.
 #[test]
 fn idle_connection_of_an_api_server_outlasts_an_anonymous_one() {
     let (world, identity) = start_with_webhook_client("idle", 1024);

@@ -130,24 +130,6 @@ impl Cluster {
         (response.status == 201).then(|| response.json()["status"]["userInfo"].clone())
     }
 
-    /// Like `another_api_server`, with the configuration from `init --strict`, so the authorization
-    /// webhook fails closed. Its audit events are not delivered to any issuer.
-    pub fn another_strict_api_server(&self, dir: &Path, webhook_dir: &Path) -> Self {
-        let strict_dir = dir.with_extension("strict");
-        let out = Command::new(binary("gatepass-issuer"))
-            .args(["init", "--strict", "--dir"])
-            .arg(&strict_dir)
-            .arg("--apiserver-dir")
-            .arg(webhook_dir)
-            .checked_output();
-        assert!(
-            out.status.success(),
-            "{}",
-            String::from_utf8_lossy(&out.stderr)
-        );
-        self.another_api_server(dir, &strict_dir.join("apiserver"))
-    }
-
     /// `webhook_dir` is the directory that `init` generates for API servers.
     fn start_api_server(
         dir: &Path,

@@ -134,6 +134,17 @@ impl FakeProvider {
             .insert(path.to_owned(), (status, header, body.into()));
     }
 
+    pub(crate) fn serve_token_endpoint(&self, status: u16) {
+        self.advertise_token_endpoint(&format!("{}/token", self.idp.issuer()));
+        self.respond_with("/token", status, None, "");
+    }
+
+    fn advertise_token_endpoint(&self, url: &str) {
+        let mut metadata = self.idp.metadata(&format!("{}/jwks", self.idp.issuer()));
+        metadata["token_endpoint"] = url.into();
+        self.respond(METADATA, &metadata.to_string());
+    }
+
     pub(crate) fn discovery_request_count(&self) -> usize {
         self.discovery_requests.load(Ordering::Relaxed)
     }
@@ -416,4 +427,35 @@ async fn reload_keeps_cache_of_unchanged_provider() {
         1,
         "the cooldown survives a reload"
     );
+}
+
+/// Nothing listens on this port.
+const UNREACHABLE: &str = "https://127.0.0.1:1/token";
+
+#[tokio::test]
+async fn discovery_decides_an_outage_if_the_token_endpoint_has_never_responded() {
+    let provider = FakeProvider::start().await;
+    provider.advertise_token_endpoint(UNREACHABLE);
+    let sources = provider.sources();
+    assert!(sources.refresh(0).await);
+    assert!(!sources.is_provider_down(provider.idp.issuer()).await);
+
+    provider.respond_with(METADATA, 502, None, "");
+
+    assert!(sources.is_provider_down(provider.idp.issuer()).await);
+}
+
+#[tokio::test]
+async fn token_endpoint_that_stops_responding_is_an_outage() {
+    let provider = FakeProvider::start().await;
+    provider.serve_token_endpoint(400);
+    let sources = provider.sources();
+    assert!(sources.refresh(0).await);
+    assert!(!sources.is_provider_down(provider.idp.issuer()).await);
+
+    provider.advertise_token_endpoint(UNREACHABLE);
+    *sources.sources[0].last_attempt.lock().await = None;
+    assert!(sources.refresh(0).await);
+
+    assert!(sources.is_provider_down(provider.idp.issuer()).await);
 }

@@ -275,3 +275,33 @@ async fn certificate_with_a_probes_name_counts_as_denied() {
         );
     }
 }
+
+#[tokio::test]
+async fn old_view_denies_logins_and_still_applies_to_other_credentials() {
+    let issuer = TestIssuer::new();
+    let cluster = Arc::clone(&issuer.app.config.load().cluster);
+    let session = "wgpt3ylysjjcwdof44ls52t7nq-nhrfgzxfee7glty55p4hlz7qhi";
+    let marker = (cluster.hmac_keys).create(
+        &cluster.id,
+        "mallory",
+        [],
+        session,
+        NOW,
+        NOW.add_seconds(600),
+    );
+    let is_denied = async |group: &str| {
+        let mut review = review();
+        review["spec"]["groups"] = json!([group]);
+        post_review(&issuer, &review).await.body["status"]["denied"] == true
+    };
+
+    issuer.cache.mark_synced(NOW.add_seconds(-30));
+    assert!(!is_denied(&marker).await);
+
+    issuer.cache.mark_synced(NOW.add_seconds(-31));
+    assert!(is_denied(&marker).await);
+    assert!(!is_denied("gatepass:break-glass").await && !is_denied("dev").await);
+
+    revoke(&issuer, Target::CredentialId(CREDENTIAL_ID.into()));
+    assert!(is_denied("gatepass:break-glass").await);
+}

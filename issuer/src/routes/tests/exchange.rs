@@ -3,7 +3,7 @@
 mod binding;
 mod body;
 mod certificate;
-mod keys;
+pub(super) mod keys;
 mod login_token;
 mod names;
 mod proof;

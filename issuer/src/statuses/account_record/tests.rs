@@ -2,7 +2,6 @@ use std::cell::RefCell;
 use std::sync::Arc;
 
 use gatepass_enforcement::kubernetes::fake::FakeApiServer;
-use gatepass_transport::api_server::Connections as _;
 
 use super::*;
 

@@ -546,3 +546,87 @@ fn restores_conditions_that_an_older_replica_overwrote() {
     fixture.object["status"]["conditions"] = json!([status.conditions[0]]);
     assert_eq!(fixture.settle(), status);
 }
+
+#[test]
+fn block_on_a_name_that_was_given_up_names_the_new_one() {
+    for second_replica in [0, 1] {
+        let mut fixture = Fixture::block("ann");
+        fixture.see(0, "ann", "a", NOW.add_seconds(-20));
+        fixture.see(second_replica, "zoe", "a", NOW.add_seconds(-10));
+
+        assert_eq!(fixture.verdict(), Verdict::ProbablyMissed(users(&["zoe"])));
+        let exact = Verdict::new(&users(&["ann"])[0], &fixture.settle(), true);
+        assert_eq!(exact, Verdict::NotSeen(NAME_GIVEN_UP.into()));
+    }
+}
+
+#[test]
+fn name_that_was_given_up_is_unknown_even_if_the_new_one_is_blocked() {
+    let mut fixture = Fixture::block("ann");
+    fixture.see(0, "ann", "a", NOW.add_seconds(-20));
+    fixture.see(0, "zoe", "a", NOW.add_seconds(-10));
+    Fixture::block("zoe").add_to(&fixture.revocations);
+
+    assert_eq!(fixture.settle().reason(), UNKNOWN_NAME);
+}
+
+#[test]
+fn block_on_a_workload_needs_no_account() {
+    let mut fixture = Fixture::block("deploy");
+    let mut workload = sighting("deploy", "a", NOW);
+    workload.is_workload = true;
+    fixture.add(0, &workload);
+
+    assert_eq!(fixture.verdict(), Verdict::Revoked);
+}
+
+#[test]
+fn name_without_its_prefix_is_missed_until_the_prefixed_one_is_blocked() {
+    let unprefixed = || Fixture {
+        prefixed_names: users(&["oidc:ann"]),
+        ..Fixture::block("ann")
+    };
+    assert_eq!(
+        unprefixed().verdict(),
+        Verdict::ProbablyMissed(users(&["oidc:ann"]))
+    );
+
+    let mut repeated = unprefixed();
+    Fixture::block("oidc:ann").add_to(&repeated.revocations);
+    assert!(matches!(repeated.verdict(), Verdict::NotSeen(_)));
+}
+
+/// Account `a`, as the shared record has it.
+fn restored(username: &str, age: i64) -> NamedAccount {
+    let mut seen = Seen::new(NOW);
+    seen.add(
+        &sighting(username, "a", NOW.add_seconds(-age)),
+        [].into_iter(),
+    );
+    NamedAccount {
+        is_restored: true,
+        ..seen.accounts.get("a").unwrap().clone()
+    }
+}
+
+#[test]
+fn block_finds_an_account_that_has_been_idle_for_a_year() {
+    let mut fixture = Fixture::block("ann");
+    fixture.replicas[0].restore(restored("ann", 52 * WEEK));
+    fixture.replicas[0].forget_old(NOW);
+
+    assert_eq!(fixture.blocked_accounts(), ["a"]);
+    assert_eq!(fixture.verdict(), Verdict::Revoked);
+    assert!(fixture.replicas[0].contains(&Target::Uid("a".into())));
+}
+
+#[test]
+fn record_that_arrives_late_does_not_unblock_an_account() {
+    let mut fixture = Fixture::block("ann");
+    fixture.see(0, "ann", "a", NOW.add_seconds(-20));
+    assert_eq!(fixture.verdict(), Verdict::Revoked);
+
+    fixture.replicas[0].restore(restored("zoe", 10));
+
+    assert_eq!(fixture.blocked_accounts(), ["a"]);
+}

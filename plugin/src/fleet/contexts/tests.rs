@@ -23,6 +23,7 @@ async fn list(client: &Client, emergency_credential: Option<ExecCredential>) -> 
     });
     let context = FleetContext {
         name: "prod".into(),
+        is_hidden: false,
         access,
     };
 

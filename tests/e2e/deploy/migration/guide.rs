@@ -113,13 +113,6 @@ pub(super) fn differences() -> String {
     section.expect("the section exists").to_owned()
 }
 
-/// The claim validation rule that the manual offers against distributed groups.
-pub(super) fn distributed_groups_rule() -> Value {
-    let text = differences();
-    let expression = text.split('`').find(|code| code.starts_with("!has("));
-    json!({"expression": expression.expect("a rule"), "message": "too many groups"})
-}
-
 fn yaml(text: &str) -> Value {
     serde_saphyr::from_str(text).expect("YAML")
 }

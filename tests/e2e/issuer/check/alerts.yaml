@@ -200,6 +200,20 @@ tests:
     - {labels: '{alertname="GatepassGatewayFailing", severity="critical"}', value: 1}
     - {labels: '{alertname="GatepassRevocationsNotEnforced", severity="critical"}', value: 1}
 
+- name: revocations pile up
+  interval: 1m
+  input_series:
+  - *running
+  - {series: gatepass_revocations, values: 2000x64 2001x70}
+  promql_expr_test:
+  - expr: *firing
+    eval_time: 64m
+    exp_samples: []
+  - expr: *firing
+    eval_time: 130m
+    exp_samples:
+    - {labels: '{alertname="GatepassManyRevocations", severity="warning"}', value: 1}
+
 - name: of the closed requests, only stalled ones raise an alert
   interval: 1m
   input_series:

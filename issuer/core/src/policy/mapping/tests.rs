@@ -175,32 +175,29 @@ fn mapping_error_explains_cause() {
 }
 
 /// Maps the groups of a user with the role `dev` and these further claims.
-fn identity_with_groups(groups_expression: &str, mut claims: Value) -> MappedIdentity {
+fn identity_with_groups(
+    groups_expression: &str,
+    mut claims: Value,
+) -> Result<MappedIdentity, Error> {
     let mapping = Mapping {
         groups: Some(NameSource::Expression(expression(groups_expression))),
         ..mapping_with_username("'alice'")
     };
     claims["roles"] = json!(["dev"]);
 
-    mapping
-        .identity(claims.as_object().unwrap(), "id", &[])
-        .unwrap()
+    mapping.identity(claims.as_object().unwrap(), "id", &[])
 }
 
 #[test]
-fn warns_if_groups_expression_reads_distributed_claim() {
+fn refuses_if_groups_expression_reads_distributed_claim() {
     for text in [
         "claims.roles + claims.?groups.orValue([])",
         "has(claims.groups) ? claims.groups.filter(g, g.startsWith('k8s-')) : claims.roles",
         "has(claims.groups) ? claims['groups'] : claims.roles",
     ] {
-        let identity = identity_with_groups(text, json!({"_claim_names": {"groups": "src1"}}));
+        let result = identity_with_groups(text, json!({"_claim_names": {"groups": "src1"}}));
 
-        let warnings = identity.warnings().concat();
-        assert!(warnings.starts_with("you may lack groups"), "{text}");
-        assert!(warnings.contains("`groups`: it has too many"), "{warnings}");
-        assert_eq!(identity.groups(), ["dev"]);
-        assert_eq!(identity.missing_groups_claim(), None);
+        assert_eq!(result, Err(Error::Omitted("groups".into())), "{text}");
     }
 }
 
@@ -211,7 +208,7 @@ fn does_not_warn_if_groups_expression_loses_nothing() {
         json!({"_claim_names": {"address": "src1"}}),
         json!({"_claim_names": {"groups": "src1"}, "groups": ["ops"]}),
     ] {
-        let identity = identity_with_groups("claims.?groups.orValue([])", claims);
+        let identity = identity_with_groups("claims.?groups.orValue([])", claims).unwrap();
 
         assert!(identity.warnings().is_empty(), "{identity:?}");
     }

@@ -482,3 +482,43 @@ fn strictness_needs_block_duration_and_cutoff() {
         assert_eq!(actual, is_as_strict, "{existing:?} {wanted:?}");
     }
 }
+
+#[test]
+fn expired_block_denies_only_the_logins_from_before_its_end() {
+    let end = NOW.add_seconds(3600);
+    let spec = serde_json::json!({
+        "target": {"user": "ann"},
+        "blockIssuance": true,
+        "expiresAt": end.to_rfc3339(),
+    });
+    let spec = serde_json::from_value(spec).unwrap();
+    let accounts = [Account {
+        subject_id: "account".into(),
+        ..Account::default()
+    }];
+    let block = ValidRevocation::new(&spec, Some(NOW)).unwrap();
+    let mut view = RevocationView::default();
+    view.insert("block", &block.with_accounts(&accounts));
+
+    let denial = |user, login_time: Option<Timestamp>| {
+        let login = login_time.map(|time| LoginSession {
+            provider: None,
+            session: "session",
+            subject_id: "account",
+            time,
+        });
+        let principal = Principal {
+            user,
+            uid: "",
+            groups: &[],
+            login,
+        };
+        let denial = view.denies_issuance(&principal, end.add_seconds(10));
+        denial.map(|denial| denial.login_after)
+    };
+
+    assert_eq!(denial("ann", Some(end)), Some(Some(end)));
+    assert_eq!(denial("former-name", Some(NOW)), Some(Some(end)));
+    assert_eq!(denial("ann", Some(end.add_seconds(1))), None);
+    assert_eq!(denial("ann", None), None, "a foreign credential");
+}

@@ -7,6 +7,14 @@ use crate::oidc::jwks::tests::{FakeProvider, METADATA, advance_time};
 
 /// An issuer that trusts this provider but has not contacted it yet.
 fn issuer_trusting(provider: &FakeProvider) -> TestIssuer {
+    issuer_trusting_with(provider, "")
+}
+
+/// `settings` are added to the configuration.
+pub(in crate::routes::tests) fn issuer_trusting_with(
+    provider: &FakeProvider,
+    settings: &str,
+) -> TestIssuer {
     let issuer = TestIssuer::configured(|yaml| {
         let ca: String = provider
             .ca
@@ -17,7 +25,7 @@ fn issuer_trusting(provider: &FakeProvider) -> TestIssuer {
             "\"{}\"\n      certificateAuthority: |\n{ca}",
             provider.idp.issuer()
         );
-        yaml.replacen(&format!("\"{ISSUER}\"\n"), &issuer_with_ca, 1)
+        yaml.replacen(&format!("\"{ISSUER}\"\n"), &issuer_with_ca, 1) + settings
     });
     let active = issuer.app.config.load_full();
     let keys = Arc::new(JwksSources::new(active.cluster.idps()).unwrap());
@@ -28,7 +36,7 @@ fn issuer_trusting(provider: &FakeProvider) -> TestIssuer {
     issuer
 }
 
-fn request_from(provider: &FakeProvider) -> ExchangeRequest {
+pub(in crate::routes::tests) fn request_from(provider: &FakeProvider) -> ExchangeRequest {
     let mut exchange_request = ExchangeRequest::with_claims(json!({"iss": provider.idp.issuer()}));
     exchange_request.token = Some(provider.idp.sign("ES256", &exchange_request.claims));
     exchange_request

@@ -127,7 +127,7 @@ async fn accepts_only_logins_over_a_minute_after_cutoff() {
 }
 
 #[tokio::test]
-async fn stale_cache_prevents_issuance_only_in_strict_mode() {
+async fn strict_mode_stops_issuance_after_10_seconds_without_revocations() {
     for (mode, is_issued) in [("best-effort", true), ("strict", false)] {
         let issuer = TestIssuer::configured(|yaml| {
             yaml.replace("mode: best-effort", &format!("mode: {mode}"))
@@ -166,4 +166,19 @@ async fn refusal_says_why_the_cache_is_stale() {
     assert_eq!(response.body["code"], "revocation_view_stale");
     let detail = response.body["detail"].as_str().unwrap();
     assert!(detail.ends_with("because the CRD is missing"), "{detail}");
+}
+
+#[tokio::test]
+async fn direct_mode_issues_nothing_after_30_seconds_without_revocations() {
+    let issuer = TestIssuer::new();
+
+    issuer.cache.mark_synced(NOW.add_seconds(-30));
+    issuer
+        .exchange(&ExchangeRequest::new())
+        .await
+        .assert_issued();
+
+    issuer.cache.mark_synced(NOW.add_seconds(-31));
+    let response = issuer.exchange(&ExchangeRequest::new()).await;
+    response.assert_refused(503, "revocation_view_stale");
 }

@@ -5,9 +5,11 @@ use gatepass_api::revocation::RevocationSpec;
 use gatepass_core::policy::revocation::ValidRevocation;
 
 use super::*;
+use crate::oidc::jwks::tests::FakeProvider;
+use crate::routes::tests::exchange::keys::{issuer_trusting_with, request_from};
 
 const PATHS: [&str; 2] = ["/v1/renewals", "/v1/renewals/here"];
-const REQUIRED: &str = "gateway: {streams: {requireRenewal: true, renewalGrace: 30s}}\n";
+const REQUIRED: &str = "gateway: {streams: {renewalGrace: 30s}}\n";
 
 struct Watch {
     fixture: GatewayFixture,
@@ -22,9 +24,22 @@ impl Watch {
     }
 
     async fn open_with(change: impl Fn(String) -> String) -> Self {
-        let mut fixture =
-            GatewayFixture::with_issuer(TestIssuer::configured(change), |_| Router::new()).await;
-        let login = ExchangeRequest::new();
+        let issuer = TestIssuer::configured(change);
+        let fixture = GatewayFixture::with_issuer(issuer, |_| Router::new()).await;
+        Self::open_as(fixture, ExchangeRequest::new()).await
+    }
+
+    /// Alice logs in at a real server, whose token endpoint responds with this status.
+    async fn open_with_provider(status: u16) -> Self {
+        let provider = FakeProvider::start().await;
+        provider.serve_token_endpoint(status);
+        let mut fixture = GatewayFixture::new().await;
+        fixture.issuer = issuer_trusting_with(&provider, REQUIRED);
+        fixture.change_client_config(|_| {});
+        Self::open_as(fixture, request_from(&provider)).await
+    }
+
+    async fn open_as(mut fixture: GatewayFixture, login: ExchangeRequest) -> Self {
         let issued = fixture.issuer.exchange(&login).await;
         fixture.gateway_token = issued.assert_issued()["pass"].as_str().unwrap().into();
         let connection = connection_with_key(Some(&fixture.key_id));
@@ -85,6 +100,15 @@ impl Watch {
             assert_eq!(actual, status, "{path}: {body}");
         }
         assert!(!self.is_open_at(630));
+    }
+
+    /// Checks for outages at this time.
+    async fn bridge_outages_at(&self, seconds: i64) {
+        assert!(self.is_open_at(seconds));
+        let GatewayFixture {
+            issuer, gateway, ..
+        } = &self.fixture;
+        issuer.app.bridge_outages(gateway).await;
     }
 
     fn revoke(&self, target: Value) {
@@ -150,14 +174,12 @@ async fn replayed_token_neither_extends_nor_shortens() {
         assert_eq!(watch.present(PATHS[0], token).await.0, 200);
     }
     assert!(watch.is_open_at(729));
-    assert_eq!(
-        watch
-            .present(PATHS[0], &watch.fixture.gateway_token)
-            .await
-            .0,
-        403
-    );
+    let expired = watch.fixture.gateway_token.clone();
+    assert_eq!(watch.present(PATHS[0], &expired).await.1["openRequests"], 1);
     assert!(!watch.is_open_at(730));
+
+    *watch.response.body_mut() = Body::empty();
+    assert_eq!(watch.present(PATHS[0], &expired).await.0, 403);
 }
 
 #[tokio::test]
@@ -243,8 +265,17 @@ async fn renewal_does_not_outlast_revocation_of_first_credential() {
 }
 
 #[tokio::test]
-async fn is_off_by_default() {
+async fn is_on_by_default() {
     let watch = Watch::open_with(|yaml| yaml + "gateway: {}\n").await;
+
+    assert!(watch.is_open_at(719));
+    assert!(!watch.is_open_at(720));
+}
+
+#[tokio::test]
+async fn can_be_turned_off() {
+    let off = "gateway: {streams: {requireRenewal: false}}\n";
+    let watch = Watch::open_with(|yaml| yaml + off).await;
     let issued = watch.fixture.issuer.exchange(&watch.login).await;
     assert!(issued.assert_issued()["gateway"]["requiresRenewal"].is_null());
     assert_eq!(
@@ -255,4 +286,38 @@ async fn is_off_by_default() {
         404
     );
     assert!(watch.is_open_at(11 * 3600));
+}
+
+#[tokio::test]
+async fn only_an_outage_of_the_provider_restarts_the_grace_period() {
+    for (status, is_outage) in [(503, true), (400, false), (429, false)] {
+        let watch = Watch::open_with_provider(status).await;
+
+        watch.bridge_outages_at(620).await;
+
+        assert_eq!(watch.is_open_at(649), is_outage, "{status}");
+        assert!(!watch.is_open_at(650), "{status}");
+    }
+}
+
+#[tokio::test]
+async fn failed_issuance_restarts_the_grace_period_once() {
+    let watch = Watch::open_with_provider(400).await;
+    watch.fixture.issuer.app.record_failed_issuance();
+
+    watch.bridge_outages_at(620).await;
+    watch.bridge_outages_at(640).await;
+
+    assert!(watch.is_open_at(649));
+    assert!(!watch.is_open_at(650));
+}
+
+#[tokio::test]
+async fn provider_is_probed_only_for_a_late_request() {
+    let watch = Watch::open().await;
+
+    for (seconds, count) in [(599, 0), (600, 1)] {
+        assert!(watch.is_open_at(seconds));
+        assert_eq!(watch.fixture.gateway.awaited_providers().len(), count);
+    }
 }

@@ -89,6 +89,9 @@ pub(super) enum Target {
     Certificate(Machine),
 }
 
+/// The duration of a revocation without an expiry.
+pub(super) const ENDLESS: i64 = i32::MAX as i64;
+
 /// Something that happens. It has no effect if it is impossible, as a renewal is without a session.
 /// Durations are in seconds.
 #[derive(Clone, Copy, Debug)]

@@ -7,7 +7,7 @@ use proptest::strategy::Union;
 use proptest_state_machine::ReferenceStateMachine;
 
 use super::event::{
-    ClusterName, Device, Event, Incident, Machine, Replica, Selection, Target, User,
+    ClusterName, Device, ENDLESS, Event, Incident, Machine, Replica, Selection, Target, User,
 };
 
 /// The durations of revocations, in seconds.
@@ -211,7 +211,7 @@ fn command(
         Just(Selection::Everywhere),
         cluster().prop_map(Selection::Only)
     ];
-    let arguments = (target, selection, select(&[SHORT, LONG][..]));
+    let arguments = (target, selection, select(&[SHORT, LONG, ENDLESS][..]));
     arguments
         .prop_map(move |(target, selection, seconds)| event(target, selection, seconds))
         .boxed()

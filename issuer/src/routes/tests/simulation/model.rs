@@ -98,6 +98,9 @@ struct Revocation {
     created_at: i64,
     expires_at: i64,
     accounts: Accounts,
+    /// Whether this stands for the revocations that replace a lifted block, which ended at
+    /// `expires_at`.
+    is_lifted: bool,
 }
 
 /// A replica has received these claims, in an ID token or a credential.
@@ -107,6 +110,9 @@ struct Sighting {
     claims: Claims,
     /// `false` if the replica need not have recorded it, or has restarted since.
     is_remembered: bool,
+    /// Whether the account was new or renamed at a healthy replica, which stores it before the next
+    /// event.
+    is_stored: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -157,7 +163,7 @@ impl Model {
         }
 
         let cached = self.cached.get(&replica).into_iter().flatten();
-        let in_effect = cached.filter(|revocation| self.now < revocation.expires_at);
+        let in_effect = cached.filter(|revocation| revocation.has_effect(self.now));
         self.is_revoked_by(in_effect, session, credential) | Maybe
     }
 
@@ -250,9 +256,19 @@ impl Model {
                 }
                 Revoked::Credential(id) => credential == Some(id),
             };
-            let covers_login =
-                revocation.is_block || session.login_time <= revocation.created_at + 60;
-            (revocation.accounts[claims.user as usize] | is_target.into())
+            // *Lift a block*: the logins from before its end stay out.
+            let last_login = match revocation.is_block {
+                true => revocation.expires_at,
+                false => revocation.created_at + 60,
+            };
+            let covers_login = session.login_time <= last_login;
+            // A replacement names a UID without its provider.
+            let shares_uid = User::ALL
+                .into_iter()
+                .filter(|user| revocation.is_lifted && user.uid() == claims.user.uid());
+            let shares_uid = any(shares_uid.map(|user| revocation.accounts[user as usize]));
+
+            (revocation.accounts[claims.user as usize] | is_target.into() | shares_uid & Maybe)
                 & covers_login.into()
                 & self.is_past(revocation.created_at)
         }))
@@ -279,7 +295,7 @@ impl Model {
     fn revocations_in(&self, cluster: ClusterName) -> impl Iterator<Item = &Revocation> {
         let revocations = self.revocations.iter();
         revocations.filter(move |revocation| {
-            revocation.cluster == cluster && self.now < revocation.expires_at
+            revocation.cluster == cluster && revocation.has_effect(self.now)
         })
     }
 
@@ -361,7 +377,9 @@ impl Model {
     ) -> impl Iterator<Item = &Revocation> {
         let revocations = self.revocations_in(cluster);
         revocations.filter(move |revocation| {
-            revocation.is_block && revocation.target == Revoked::Name(name)
+            revocation.is_block
+                && revocation.target == Revoked::Name(name)
+                && self.now < revocation.expires_at
         })
     }
 
@@ -374,13 +392,48 @@ impl Model {
                 block.accounts[user as usize]
                     & !self.is_past_some_time(block.expires_at - 5, block.expires_at)
             });
-            self.knows(cluster, user, |other| other == name) | any(earlier)
+            self.knows(cluster, user, |other| other == name)
+                | self.has_stored(cluster, user, name).into()
+                | any(earlier)
+        })
+    }
+
+    /// Whether a cluster has stored that the account has this name, and never saw a later one.
+    fn has_stored(&self, cluster: ClusterName, user: User, name: &str) -> bool {
+        let is_latest_name = |stored: &Sighting| {
+            self.sightings_of(cluster, user)
+                .all(|it| it.claims.name == name || it.claims.issued_at < stored.claims.issued_at)
+        };
+
+        let sightings = self.sightings_of(cluster, user);
+        let mut stored = sightings.filter(|it| it.claims.name == name && it.is_stored);
+        self.is_healthy(cluster) && stored.any(is_latest_name)
+    }
+
+    fn sightings_of(&self, cluster: ClusterName, user: User) -> impl Iterator<Item = &Sighting> {
+        let sightings = self.sightings.iter();
+        sightings.filter(move |it| (it.replica.0, it.claims.user) == (cluster, user))
+    }
+
+    /// Whether a block on `name` may fail because an account has given that name up.
+    fn was_given_up(&self, cluster: ClusterName, name: &str) -> bool {
+        User::ALL.into_iter().any(|user| {
+            let has_had = |is_name| {
+                self.sightings_of(cluster, user)
+                    .any(|sighting| (sighting.claims.name == name) == is_name)
+            };
+            has_had(true) && has_had(false)
         })
     }
 
     /// A replica has received claims. An account that shows a blocked name is blocked too.
     fn see(&mut self, replica: Replica, claims: &Claims, is_remembered: bool) {
+        let is_new_name = self
+            .sightings_of(replica.0, claims.user)
+            .all(|sighting| sighting.claims.name != claims.name);
+        let is_stored = is_new_name && is_remembered && self.is_connected(replica);
         self.sightings.push(Sighting {
+            is_stored,
             replica,
             claims: claims.clone(),
             is_remembered,
@@ -390,6 +443,8 @@ impl Model {
         let is_blocked = has_name | Maybe;
         for block in &mut self.revocations {
             if block.is_block
+                && !block.is_lifted
+                && self.now < block.expires_at
                 && (block.cluster, block.target) == (replica.0, Revoked::Name(claims.name))
             {
                 let account = &mut block.accounts[claims.user as usize];
@@ -430,6 +485,7 @@ impl Model {
             created_at: self.now,
             expires_at: i64::MAX,
             accounts: Accounts::default(),
+            is_lifted: false,
         });
     }
 
@@ -450,6 +506,9 @@ impl Model {
                 .iter()
                 .map(|cluster| self.find_accounts(*cluster, name))
                 .collect();
+            if clusters.iter().any(|it| self.was_given_up(*it, name)) {
+                fails = fails | Maybe;
+            }
             for user in User::ALL {
                 let index = user as usize;
                 reported[index] = reported[index] | any(accounts.iter().map(|found| found[index]));
@@ -480,23 +539,33 @@ impl Model {
                 created_at: self.now,
                 expires_at: self.now + command.seconds,
                 accounts,
+                is_lifted: false,
             });
         }
         (fails, reported)
     }
 
     pub(super) fn unrevoke(&mut self, target: Revoked, cluster: ClusterName) {
-        let is_match = |it: &Revocation| (it.cluster, it.target) == (cluster, target);
+        let is_match =
+            |it: &Revocation| (it.cluster, it.target) == (cluster, target) && !it.is_lifted;
         for revocations in self.cached.values_mut() {
             revocations.retain(|revocation| !is_match(revocation));
         }
 
-        let deleted = self.revocations.extract_if(.., |it| is_match(it));
-        self.deleted
-            .extend(deleted.map(|revocation| (self.now, revocation)));
+        let deleted: Vec<_> = self.revocations.extract_if(.., |it| is_match(it)).collect();
+        for revocation in deleted {
+            if revocation.is_block {
+                self.revocations.push(Revocation {
+                    expires_at: revocation.expires_at.min(self.now),
+                    is_lifted: true,
+                    ..revocation.clone()
+                });
+            }
+            self.deleted.push((self.now, revocation));
+        }
     }
 
-    /// A replica that restarts forgets everything. *Verdicts.*
+    /// A replica that restarts forgets everything except the stored accounts. *Verdicts.*
     pub(super) fn restart(&mut self, replica: Replica) {
         self.cached.remove(&replica);
         self.restarted_at.insert(replica, self.now);
@@ -532,6 +601,13 @@ impl Model {
             };
             self.outages.insert(replica, outage(self.now));
         }
+    }
+}
+
+impl Revocation {
+    /// A block that has ended still denies the earlier logins.
+    fn has_effect(&self, now: i64) -> bool {
+        self.is_block || now < self.expires_at
     }
 }
 

@@ -6,7 +6,7 @@ use super::event::Event::{self, *};
 use super::event::Selection::*;
 use super::event::Target::*;
 use super::event::User::*;
-use super::event::{Incident, Machine, Replica};
+use super::event::{ENDLESS, Incident, Machine, Replica};
 use super::generator::{LONG, SHORT};
 
 const LAPTOP: Machine = Machine(Ann, Laptop);
@@ -157,4 +157,37 @@ fn block_applies_while_lists_bypass_a_stuck_watch_cache() {
         Block(Name("idp:ann"), Only(North), LONG),
         Wait(40),
     ]);
+}
+
+#[test]
+fn block_follows_a_rename_across_a_restart() {
+    replay(&[
+        LogIn(LAPTOP, NORTH),
+        Restart(NORTH),
+        Restart(Replica(North, 1)),
+        Block(Name("idp:ann"), Only(North), ENDLESS),
+        Rename(Ann, "idp:zoe"),
+        Wait(LONG + 60),
+        LogIn(LAPTOP, NORTH),
+    ]);
+}
+
+#[test]
+fn block_that_is_lifted_or_expires_admits_only_new_logins() {
+    for (duration, end) in [
+        (ENDLESS, Unrevoke(Name("idp:zoe"), Only(North))),
+        (SHORT, Wait(SHORT)),
+    ] {
+        replay(&[
+            LogIn(LAPTOP, NORTH),
+            Rename(Ann, "idp:zoe"),
+            LogIn(DESKTOP, NORTH),
+            Block(Name("idp:zoe"), Only(North), duration),
+            end,
+            RenewWithOldToken(LAPTOP, NORTH),
+            Unrevoke(Name("idp:zoe"), Only(North)),
+            Renew(DESKTOP, NORTH),
+            LogIn(DESKTOP, NORTH),
+        ]);
+    }
 }

@@ -19,7 +19,7 @@ use futures_util::future::join_all;
 use futures_util::{FutureExt as _, stream};
 use gatepass_api::revocation::spread::{ReportedAccount, Spread, companion, to_object};
 use gatepass_api::revocation::verdict::Report;
-use gatepass_api::revocation::{Revocation, RevocationSpec, Target};
+use gatepass_api::revocation::{LOGIN_LEEWAY, Revocation, RevocationSpec, Target, lift};
 use gatepass_core::flows::credential::GatewayCredential;
 use gatepass_core::policy::revocation::{Mode, RevocationCache};
 use gatepass_core::timestamp::Timestamp;
@@ -35,7 +35,7 @@ use tokio::task::{JoinSet, yield_now};
 use tokio::time::{Instant, sleep};
 use tower::ServiceExt as _;
 
-use super::event::{ClusterName, Incident, Replica, User};
+use super::event::{ClusterName, ENDLESS, Incident, Replica, User};
 use super::model::{Claims, Command};
 use crate::app::App;
 use crate::config::active::ActiveConfig;
@@ -44,7 +44,7 @@ use crate::routes::tests::gateway::csr_key_id;
 use crate::routes::tests::{
     CLIENT, CSR, IDP, NOW, OTHER_IDP, TestIssuer, URL, with_second_provider,
 };
-use crate::statuses::StatusReporter;
+use crate::statuses::{AccountRecord, StatusReporter};
 
 /// How long replicas need to confirm their revocations after the clock has jumped, in seconds.
 const RESYNC_TIME: i64 = 5;
@@ -53,7 +53,11 @@ const SLOW_RESYNC_TIME: i64 = 45;
 
 /// All histories share the configurations and the audit log's thread, which are slow to create.
 static CONFIGS: LazyLock<[Arc<ActiveConfig>; 2]> = LazyLock::new(|| {
-    ["{streams: {requireRenewal: true, renewalGrace: 30s}}", "{}"].map(|gateway| {
+    [
+        "{streams: {renewalGrace: 30s}}",
+        "{streams: {requireRenewal: false}}",
+    ]
+    .map(|gateway| {
         let issuer = TestIssuer::configured(|yaml| {
             let yaml = with_second_provider(&yaml)
                 .replace("claimMappings:", "claimMappings:\n      uid: {claim: oid}");
@@ -90,7 +94,7 @@ struct Process {
     app: Arc<App>,
     gateway: Arc<Gateway>,
     router: Router,
-    _revocations_task: JoinSet<()>,
+    _revocation_tasks: JoinSet<()>,
     reauthorization_task: JoinSet<()>,
 }
 
@@ -159,10 +163,11 @@ impl Process {
     fn start(cluster: ClusterName, link: FakeApiServer, clock: &Clock) -> Self {
         let config = Arc::new(ArcSwap::new(Arc::clone(&CONFIGS[cluster as usize])));
         let (_, cache) = RevocationCache::new(Mode::BestEffort);
+        let clients = link.clients(clock);
         let (app, _outbox) = App::new(
             config,
             cache.into(),
-            &link.clients(clock),
+            &clients,
             AUDIT_LOG.clone(),
             Arc::clone(clock),
         );
@@ -175,9 +180,12 @@ impl Process {
             None,
         );
         let gateway = Arc::new(gateway);
+        let record = AccountRecord::new(clients.slow.client, "gatepass", "cluster".into());
+        let mut tasks = JoinSet::from_iter([app.watch_revocations()]);
+        tasks.spawn(Arc::clone(&app.statuses).sync_accounts_forever(record));
         let mut process = Self {
             router: router(app.clone(), Some(Arc::clone(&gateway))),
-            _revocations_task: JoinSet::from_iter([app.watch_revocations()]),
+            _revocation_tasks: tasks,
             reauthorization_task: JoinSet::new(),
             link,
             app,
@@ -423,7 +431,8 @@ impl World {
             logged_in_before: None,
             block_issuance: command.is_block,
             reason: None,
-            expires_at: Some(Timestamp::from_unix(self.now() + command.seconds).to_rfc3339()),
+            expires_at: (command.seconds != ENDLESS)
+                .then(|| Timestamp::from_unix(self.now() + command.seconds).to_rfc3339()),
         };
         let revocation = Revocation::new(format!("revocation-{}", self.revocation_count), spec);
         let revocations = [revocation.clone(), companion(&revocation)];
@@ -481,12 +490,37 @@ impl World {
         Report::new(revocations, &join_all(statuses).await, accounts, is_exact)
     }
 
-    pub(super) fn unrevoke(&self, target: &Target, cluster: ClusterName) {
+    /// The steps of `plugin/src/commands/revocation/lift.rs`.
+    pub(super) fn unrevoke(&mut self, target: &Target, cluster: ClusterName) {
         let api_server = &self.api_servers[cluster as usize];
-        for revocation in api_server.revocations() {
-            if revocation.spec.target == *target {
-                api_server.state().delete(&revocation.metadata.name);
+        for Revocation { metadata, spec, .. } in api_server.revocations() {
+            if spec.target != *target || metadata.name.starts_with(lift::NAME_PREFIX) {
+                continue;
             }
+
+            let status = api_server.state().objects[&metadata.name]["status"].clone();
+            let status = serde_json::from_value(status).unwrap_or_default();
+            let expiry = spec
+                .expires_at
+                .as_deref()
+                .and_then(Timestamp::parse_rfc3339);
+            let end = (self.clock)().min(expiry.unwrap_or(Timestamp::MAX));
+            let targets = spec.block_issuance.then(|| lift::targets(target, &status));
+
+            for target in targets.into_iter().flatten() {
+                self.revocation_count += 1;
+                let name = format!("{}{}", lift::NAME_PREFIX, self.revocation_count);
+                let spec = RevocationSpec {
+                    target,
+                    logged_in_before: Some(end.add_seconds(-LOGIN_LEEWAY).to_rfc3339()),
+                    block_issuance: false,
+                    reason: None,
+                    expires_at: None,
+                };
+                let object = json!(Revocation::new(name.clone(), spec));
+                api_server.state().insert(&name, object);
+            }
+            api_server.state().delete(&metadata.name);
         }
     }
 }
