@@ -11,9 +11,9 @@ idp:
   # No API server or other application may accept this client.
   clientId: gatepass
 
-# Most clouds make the load balancer public. List the networks that may connect to it.
-# service:
-#   loadBalancerSourceRanges: [192.0.2.0/24]
+# Most clouds make the load balancer public. List all networks from which your users connect.
+service:
+  loadBalancerSourceRanges: [192.0.2.0/24]
 
 # The gateway stays up while one pod is replaced.
 replicas: 2

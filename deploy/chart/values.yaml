@@ -61,6 +61,7 @@ imagePullSecrets: []
 # The Service that users or a proxy connect to. See docs/exposing-the-gateway.md.
 service:
   # LoadBalancer, NodePort or ClusterIP. Defaults to ClusterIP if an Ingress or route is enabled, and otherwise to LoadBalancer.
+  # That default needs `loadBalancerSourceRanges`. For an internal load balancer, or one that admits every address, set LoadBalancer yourself.
   type: ""
   # The port on each node. By default, Kubernetes chooses one.
   # nodePort: 30443
@@ -75,7 +76,7 @@ service:
   # ipFamilies: [IPv4, IPv6]
   # Annotations for the Service, which configure a cloud's load balancer.
   annotations: {}
-  # The CIDRs that may connect to the load balancer. Defaults to all addresses.
+  # The CIDRs that may connect to the load balancer. A dual-stack Service needs both IPv4 and IPv6 ranges.
   loadBalancerSourceRanges: []
   # The load balancer implementation, such as service.k8s.aws/nlb. Kubernetes does not let you change it on an existing Service.
   loadBalancerClass: ""

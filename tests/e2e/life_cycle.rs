@@ -55,7 +55,7 @@ fn install(installation: &Installation) {
     let example = |text| installation.example("docs/quick-start.md", text);
     for (text, refusal) in [
         ("helm install", "still in use"),
-        ("clusterrolebinding", "already exists"),
+        ("--clusterrole=view", "already exists"),
     ] {
         let step = example(text);
         step.assert_output(&installation.run_only_once(&step.command, refusal));

@@ -109,6 +109,7 @@ reads more notations than 1m30s. For those, this returns the longest timeout tha
 {{- $_ := concat ($config.authentication.jwt | default list) . | set $config.authentication "jwt" }}
 {{- end }}
 {{- include "gatepass.checkRoutes" (list . $config) }}
+{{- include "gatepass.checkLoadBalancers" . }}
 {{- include "gatepass.issuerYaml" $config }}
 {{- end }}
 

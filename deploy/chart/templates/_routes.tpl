@@ -160,6 +160,33 @@ annotations: {{- include "gatepass.stringMap" . | nindent 2 }}
 {{- end }}
 {{- end }}
 
+{{/* Rejects values that open a load balancer to all addresses without saying so. */}}
+{{- define "gatepass.checkLoadBalancers" -}}
+{{- /* Another default type would delete the load balancers of existing installations. */}}
+{{- $isLoadBalancer := eq (include "gatepass.routes" . | fromYaml).serviceType "LoadBalancer" }}
+{{- if and $isLoadBalancer (not (or .Values.service.type .Values.service.loadBalancerSourceRanges)) }}
+{{- fail "these values create a load balancer, which most clouds open to the internet: list your users' networks in service.loadBalancerSourceRanges. If the load balancer is internal, or if every address may connect, set service.type=LoadBalancer instead. See docs/exposing-the-gateway.md" }}
+{{- end }}
+{{- include "gatepass.checkSourceRanges" (list "service" .Values.service) }}
+{{- if (.Values.breakGlassService).enabled }}
+{{- include "gatepass.checkSourceRanges" (list "breakGlassService" .Values.breakGlassService) }}
+{{- end }}
+{{- end }}
+
+{{/* Takes the name of a Service's values, and those values. kube-proxy and GKE admit every address of an IP family that has no range. */}}
+{{- define "gatepass.checkSourceRanges" -}}
+{{- $name := first . }}
+{{- $service := last . }}
+{{- $restricted := list }}
+{{- range $service.loadBalancerSourceRanges }}{{ $restricted = contains ":" . | ternary "IPv6" "IPv4" | append $restricted }}{{ end }}
+{{- $isDualStack := hasSuffix "DualStack" (toString $service.ipFamilyPolicy) }}
+{{- range $family := $isDualStack | ternary (list "IPv4" "IPv6") $service.ipFamilies }}
+{{- if and $restricted (not (has $family $restricted)) }}
+{{- fail (printf "%[1]s.loadBalancerSourceRanges has no %[2]s range, so every %[2]s address could connect: add your users' %[2]s networks, or turn %[2]s off in %[1]s.ipFamilyPolicy and %[1]s.ipFamilies" $name $family) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
 {{/* Sets each parentRef's default group and kind explicitly. If the API server added them, Argo CD would report the route as changed. */}}
 {{- define "gatepass.parentRefs" -}}
 {{- $refs := list }}

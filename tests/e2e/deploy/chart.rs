@@ -22,7 +22,7 @@ fn helm(kubeconfig: &Path, command: &str, args: &str) -> String {
     let output = Command::new(helm4())
         .args([command, "gatepass", "deploy/chart", "--namespace=chart"])
         .arg(
-            "--set=url=https://gatepass.example.com,\
+            "--set=url=https://gatepass.example.com,service.type=LoadBalancer,\
              idp.issuer=https://idp.example.com,idp.clientId=gatepass",
         )
         .args(args.split_whitespace())

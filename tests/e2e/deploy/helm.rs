@@ -76,11 +76,15 @@ pub(crate) fn set_up_user(
 fn quick_start_gives_users_access() {
     let release = prepare("gatepass", 30_440);
     let [install_command, bind_command, check_command] =
-        &["helm install", "clusterrolebinding", "check --online"]
+        &["helm install", "--clusterrole=view", "check --online"]
             .map(|text| block_with("docs/quick-start.md", text));
     let values_file = write_quick_start_values(&DIRS.dir("quick-start"));
     let install_command = install_command.replace(VALUES_FILE, &values_file.display().to_string());
-    let notes = release.shell(&format!("{install_command} {}", release.values()));
+    // The test's node has no load balancer.
+    let notes = release.shell(&format!(
+        "{install_command} {} --set-json 'service.loadBalancerSourceRanges=[]'",
+        release.values()
+    ));
     let (next_steps, _) = notes
         .split_once("helm uninstall")
         .expect("the notes explain removal");
@@ -93,10 +97,12 @@ fn quick_start_gives_users_access() {
     assert!(output.contains("account can impersonate users"), "{output}");
 
     let alice = set_up_user(&release, "alice", &output);
-    let pods = alice
-        .kubectl(&["get", "pods", "--namespace=gatepass"])
-        .expect_ok();
-    assert_eq!(pods.stdout.matches("Running").count(), 2, "{pods:?}");
+    alice.kubectl(&["get", "pods"]).expect_ok();
+    alice
+        .kubectl(&["logs", "deployment/gatepass", "--namespace=gatepass"])
+        .expect_refused(&["forbidden"]);
+    let pods = release.kubectl("get pods");
+    assert_eq!(pods.matches("Running").count(), 2, "{pods}");
     until("the PodDisruptionBudget allows one disruption", || {
         let budget = release.get("poddisruptionbudget gatepass");
         budget["status"]["disruptionsAllowed"] == 1

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::values::{Rendered, expect_rejected};
 
-const RECIPIENT: &str = "age1uxx9p5s2vtt2ychgymxf6n70u2mwcwdpjzy6w4eh5e9t4r4w39zqcxjpwf";
+pub(super) const RECIPIENT: &str = "age1uxx9p5s2vtt2ychgymxf6n70u2mwcwdpjzy6w4eh5e9t4r4w39zqcxjpwf";
 
 fn chart_values(mut recording: Value) -> Value {
     recording["recipients"] = json!([RECIPIENT]);

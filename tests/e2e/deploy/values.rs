@@ -2,7 +2,9 @@
 
 mod break_glass;
 mod dependency;
+mod examples;
 mod ip_families;
+mod load_balancers;
 mod nulls;
 mod priority;
 
@@ -106,10 +108,14 @@ pub(super) fn run_helm(
     values: &Value,
     flags: &[&str],
 ) -> Output {
-    let required = json!({
+    let mut required = json!({
         "url": "https://gatepass.example.com",
         "idp": {"issuer": "https://idp.example.com", "clientId": "gatepass"},
     });
+    if !has_route(values) {
+        required["service"] = json!({"type": "LoadBalancer"});
+    }
+
     let dir = tempfile::tempdir().expect("a temporary directory");
     let mut helm = Command::new(helm);
     helm.args(command).arg(chart).arg("--namespace=chart");
@@ -119,6 +125,12 @@ pub(super) fn run_helm(
         helm.arg("--values").arg(dir.path().join(name));
     }
     helm.args(flags).output().expect("helm runs")
+}
+
+/// Whether the values enable an Ingress or a route, so that the Service needs no load balancer.
+fn has_route(values: &Value) -> bool {
+    let routes = ["httpRoute", "ingress", "openshiftRoute", "tlsRoute"];
+    routes.iter().any(|route| values[route]["enabled"] == true)
 }
 
 /// Asserts that the chart rejects these values with an error that contains `expected`.
@@ -592,7 +604,7 @@ fn production_values_take_effect() {
     assert!(rendered.get("PrometheusRule").is_null());
 
     let mut shown = checklist_values("keyRotation:");
-    for commented_out in ["service", "sudo", "breakGlass"] {
+    for commented_out in ["sudo", "breakGlass"] {
         shown.as_object_mut().expect("a map").remove(commented_out);
     }
     assert_eq!(shown, values);

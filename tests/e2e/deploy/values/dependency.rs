@@ -27,6 +27,7 @@ fn render_parent(helm: &Path, line: &str) -> Result<Rendered, String> {
     let values = format!(
         "gatepass:
   url: https://gatepass.example.com
+  service: {{type: ClusterIP}}
   idp:
     issuer: https://idp.example.com
     clientId: gatepass
