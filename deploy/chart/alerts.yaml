@@ -70,7 +70,8 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: Gateway requests are not reaching the API server
-      description: The API server is down or rejects the issuer's credentials. Check the issuer's log for the cause.
+      description: >-
+        The API server is down or rejects the issuer's credentials, or the audit log cannot be written. Check the issuer's log for the cause.
   - alert: GatepassMemoryShort
     expr: increase(gatepass_gateway_closed_requests_total{reason="stalled"}[10m]) > 0
     labels: {severity: warning}

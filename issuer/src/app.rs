@@ -60,10 +60,7 @@ impl App {
         audit: AuditLog,
         clock: Clock,
     ) -> (Self, Outbox) {
-        let metrics = Arc::new(Metrics::new(
-            audit.lost.clone(),
-            audit.dropped_reads.clone(),
-        ));
+        let metrics = Arc::new(Metrics::new(audit.lost.clone()));
         let (notifier, outbox) = Notifier::new(Arc::clone(&config), Arc::clone(&metrics));
         let revocations = cache.as_reader();
         let view = Arc::new(View::new(clients, cache, Arc::clone(&clock)));

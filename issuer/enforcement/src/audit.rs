@@ -1,10 +1,13 @@
 //! Audit records. Releasing a certificate requires [`Audited`], so none is issued without a record.
 
+mod backlog;
+mod command;
 mod rate_limit;
 mod sink;
 
-use std::num::NonZeroU64;
+use std::num::{NonZeroU64, NonZeroUsize};
 
+pub(crate) use backlog::{Admission, Backlog};
 use gatepass_api::Code;
 use gatepass_api::revocation::Target;
 use gatepass_break_glass::name::Name;
@@ -152,7 +155,7 @@ impl<'a> RefusalDetails<'a> {
 pub enum GatewayDetails<'a> {
     Passed(GatewayRequest<'a>),
     Opened { stream: GatewayRequest<'a> },
-    Read(GatewayRead<'a>),
+    Read { read: GatewayRequest<'a> },
     Refused(GatewayRefusal<'a>),
     Segment { segment: RecordingSegment<'a> },
     Failure { failure: RecordingFailure<'a> },
@@ -240,15 +243,6 @@ pub struct GatewayRequest<'a> {
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct GatewayRead<'a> {
-    pub read: GatewayRequest<'a>,
-    /// How many earlier reads, of any user, have no record.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub left_out: Option<NonZeroU64>,
-}
-
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
 pub struct GatewayRefusal<'a> {
     pub refused: RefusedRequest<'a>,
     /// How many earlier refusals, of any user, have no record.
@@ -301,9 +295,8 @@ pub struct PodAccess {
     /// used.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub container: Option<String>,
-    /// The command of `exec`, with its arguments.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub command: Option<Vec<String>>,
+    #[serde(flatten)]
+    pub exec: Option<ExecCommand>,
     /// Whether `exec` or `attach` requested a terminal.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tty: Option<bool>,
@@ -314,6 +307,15 @@ pub struct PodAccess {
     /// The ID of the session's recording.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recording: Option<String>,
+}
+
+/// The command of `exec`.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ExecCommand {
+    command: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    omitted_arguments: Option<NonZeroUsize>,
 }
 
 /// The certificate details in an issuance record.

@@ -96,7 +96,6 @@ pub struct Metrics {
     audit_events: Counter,
     unreadable_events: Counter,
     lost_records: Counter,
-    dropped_reads: Counter,
     started_at: Instant,
     pub state: StateGauges,
 }
@@ -128,7 +127,6 @@ impl Default for Metrics {
             audit_events: Counter::default(),
             unreadable_events: Counter::default(),
             lost_records: Counter::default(),
-            dropped_reads: Counter::default(),
             started_at: Instant::now(),
             state: StateGauges::default(),
         };
@@ -138,11 +136,10 @@ impl Default for Metrics {
 }
 
 impl Metrics {
-    /// The arguments are the audit log's own counters.
-    pub fn new(lost_records: Counter, dropped_reads: Counter) -> Self {
+    /// `lost_records` is the audit log's own counter.
+    pub fn new(lost_records: Counter) -> Self {
         Self {
             lost_records,
-            dropped_reads,
             ..Self::default()
         }
     }
@@ -293,9 +290,6 @@ impl Metrics {
 
         let help = "The issuer's own audit records that were dropped or could not be written";
         registry.register("audit_records_lost", help, self.lost_records.clone());
-
-        let help = "Reads of Secrets whose audit record was dropped because too many were queued";
-        registry.register("audit_reads_dropped", help, self.dropped_reads.clone());
 
         let help = "Webhook notifications by outcome: delivered, retried (once per attempt), or \
                     failed and lost";

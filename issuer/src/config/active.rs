@@ -26,6 +26,8 @@ pub struct ActiveConfig {
     pub serving_chain: Option<ServingChain>,
     pub web: Arc<Web>,
     pub recording: Option<Arc<Recording>>,
+    /// Whether audit records have the arguments of `exec`.
+    pub audits_arguments: bool,
     pub notifications: Option<Arc<Notifications>>,
     /// The identity providers' signing keys, in the order of `cluster.authenticators`.
     pub jwks: Arc<JwksSources>,
@@ -46,6 +48,7 @@ impl ActiveConfig {
             serving_chain: config.serving_chain,
             web: Arc::new(config.web),
             recording: config.recording,
+            audits_arguments: config.audits_arguments,
             notifications: config.notifications,
             jwks,
             webhook_clients: webhook_clients.unwrap_or_default(),
@@ -57,6 +60,7 @@ impl ActiveConfig {
         Settings {
             cluster: Arc::clone(&self.cluster),
             recording: self.recording.clone(),
+            audits_arguments: self.audits_arguments,
         }
     }
 }

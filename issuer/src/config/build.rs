@@ -66,6 +66,8 @@ pub struct RuntimeConfig {
     pub webhooks: Option<Webhooks>,
     /// The usernames and groups that are expected in certificates.
     pub rules: DetectionRules,
+    /// Whether audit records have the arguments of `exec`.
+    pub audits_arguments: bool,
     /// The failure policy for when revocations cannot be read.
     pub mode: Mode,
 }
@@ -159,6 +161,7 @@ impl RuntimeConfig {
             validity,
             webhooks,
             rules: build_detection_rules(&config.audit)?,
+            audits_arguments: config.audit.command_arguments,
             mode: match config.revocation.mode {
                 file::Mode::BestEffort => Mode::BestEffort,
                 file::Mode::Strict => Mode::Strict,

@@ -398,12 +398,16 @@ pub enum Mode {
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Audit {
-    /// The file to append audit records to, or "-" for standard output. If a record cannot be
-    /// written, no certificate is issued, so a full disk stops all logins. Changes require a
-    /// restart.
+    /// The file to append audit records to, or "-" for standard output. While records cannot be
+    /// written, as on a full disk, the issuer refuses logins, and the gateway refuses changes.
+    /// A new value requires a restart.
     pub file: PathBuf,
+    /// Records the arguments of each `kubectl exec`, and not only its program. Arguments can contain
+    /// passwords, which everyone who may read the issuer's output then sees. Defaults to false.
+    #[serde(default)]
+    pub command_arguments: bool,
     /// The names that your claim mapping can produce. The issuer reports any use of a certificate
     /// with another name as a security finding. By default, all names are expected, except those
     /// with a reserved prefix such as `system:`.

@@ -26,7 +26,7 @@ const MIN_TOLERATED_STALL: Duration = Duration::from_secs(1);
 /// So many stalls are never shed. The allocator keeps freed memory, so after one overload, every
 /// paused pager would otherwise be closed.
 pub const SPARED_STALLS: usize = 32;
-/// The audit records of one sweep must fit into the audit log's queue.
+/// The audit records of one sweep must not fill the audit log's backlog, which delays other requests.
 const MAX_SHED_PER_SWEEP: usize = 256;
 
 /// Returns the share of the memory limit that is in use, or `None` if there is no limit.

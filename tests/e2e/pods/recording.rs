@@ -337,7 +337,7 @@ fn shells_are_recorded_or_refused_with_the_reason() {
     );
     assert_eq!(fixture.auditor.run(&["list", "--user", "vera"]), "");
 
-    // In a namespace that is not recorded, SPDY works and the audit record is still complete.
+    // In a namespace that is not recorded, SPDY works and the audit record has the exit code.
     fixture
         .issuer
         .edit(|config| config["recording"]["only"] = json!({"namespaces": ["payments"]}));
@@ -352,8 +352,9 @@ fn shells_are_recorded_or_refused_with_the_reason() {
     let record = fixture.wait_for_audit_record(|record| record["exitCode"] == 5);
     assert_eq!(
         (&record["command"], &record["recording"]),
-        (&json!(["sh", "-c", "exit 5"]), &Value::Null)
+        (&json!(["sh"]), &Value::Null)
     );
+    assert_eq!(record["omittedArguments"], 2);
 }
 
 /// A storage failure: its name, a function that causes it, and an optional function that repairs

@@ -6,6 +6,7 @@ mod field_selector;
 
 use std::borrow::Cow;
 
+use gatepass_api::revocation;
 use percent_encoding::percent_decode_str;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -121,6 +122,17 @@ impl<'a> RequestInfo<'a> {
                     .split(['/', '\\'])
                     .any(|segment| segment == "secrets")
                 && !self.has_normal_path()
+    }
+
+    /// Whether this reads, watches or changes revocations, and cannot become another request at a
+    /// proxy that normalizes paths.
+    pub fn is_for_revocations(&self) -> bool {
+        let ends_at_revocations = self.resource.as_ref().is_some_and(|resource| {
+            (resource.group, resource.resource) == (revocation::GROUP, revocation::PLURAL)
+                && resource.subresource.is_empty()
+                && resource.verb != "proxy"
+        });
+        ends_at_revocations && self.has_normal_path()
     }
 
     /// Whether normalizing the path leaves its segments as they are. Proxies merge slashes and

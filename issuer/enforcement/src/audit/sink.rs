@@ -3,33 +3,25 @@
 use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{self, Write};
-use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
 use data_encoding::HEXLOWER;
 use prometheus_client::metrics::counter::Counter;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
-use super::{Audited, Event, Line, LogRateLimiter, Record, Unavailable};
+use super::backlog::{Admission, Backlog, Backlogs};
+use super::{Audited, Line, LogRateLimiter, Record, Unavailable};
 
-/// The maximum number of queue entries. When the queue is full, certificate requests are rejected,
-/// which bounds memory use.
-const QUEUE_CAPACITY: usize =
-    1024 + MAX_GATEWAY_REFUSALS + MAX_SECRET_READS + MAX_REVOCATION_CHANGES;
-/// How many queued records may be best-effort. As many are reserved for the records of
-/// certificates and `sudo`, so that a flood of best-effort records cannot block logins.
+/// How many records may be queued whose requests wait for the write, such as those of certificates
+/// and `sudo`. Each kind of record has its own share of the queue, so that none displaces another.
+const MAX_AWAITED: usize = 1024;
 const MAX_BEST_EFFORT: usize = 512;
-/// The gateway's refusals have their own share of the queue, so that they displace no other record.
 const MAX_GATEWAY_REFUSALS: usize = 256;
-/// So do reads of Secrets, of which Helm makes many.
-const MAX_SECRET_READS: usize = 512;
-/// So do changes to the revocations, of which a bulk block makes many.
+/// A bulk block makes many changes to the revocations.
 const MAX_REVOCATION_CHANGES: usize = 1024;
-/// The maximum number of queue entries per write.
-const MAX_BATCH_SIZE: usize = 256;
 /// Each write has only a few reads of Secrets, so that they do not delay a login if the log is slow.
 const MAX_READS_PER_BATCH: usize = 16;
 /// How long a request waits for its record to be written.
@@ -37,6 +29,9 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A destination for audit records.
 pub trait Sink: Send + 'static {
+    /// The maximum number of queue entries per write.
+    const MAX_BATCH_SIZE: usize = 256;
+
     /// Writes complete lines and returns once they are safely stored.
     fn write_lines(&mut self, lines: &[u8]) -> io::Result<()>;
 }
@@ -49,6 +44,10 @@ impl Sink for File {
 }
 
 impl Sink for io::Stdout {
+    /// Only a finished write counts as progress, so a large one would make a slow reader look
+    /// stalled. Unlike a file, a pipe has no sync that more records could share.
+    const MAX_BATCH_SIZE: usize = 16;
+
     fn write_lines(&mut self, lines: &[u8]) -> io::Result<()> {
         let mut locked = self.lock();
         locked.write_all(lines)?;
@@ -59,11 +58,31 @@ impl Sink for io::Stdout {
 struct QueueEntry {
     lines: Vec<u8>,
     record_count: usize,
-    is_secret_read: bool,
-    /// Reports whether the write succeeded. `None` for a best-effort record.
+    /// Reports whether the write succeeded, if a request waits for that.
     result_sender: Option<oneshot::Sender<bool>>,
-    /// The queue permit of a best-effort record.
-    _permit: Option<OwnedSemaphorePermit>,
+    place: Place,
+}
+
+/// What an entry counts against until it is written. The channel itself has no limit.
+enum Place {
+    Share { _permit: OwnedSemaphorePermit },
+    Backlog(Backlog),
+}
+
+impl Place {
+    fn try_take(slots: &Arc<Semaphore>) -> Result<Self, Unavailable> {
+        let permit = Arc::clone(slots).try_acquire_owned();
+        Ok(Self::Share {
+            _permit: permit.map_err(|_| Unavailable)?,
+        })
+    }
+
+    fn backlog(&self) -> Option<Backlog> {
+        match self {
+            Self::Share { .. } => None,
+            Self::Backlog(backlog) => Some(*backlog),
+        }
+    }
 }
 
 /// A share of the queue whose dropped records count as lost.
@@ -88,13 +107,12 @@ impl Share {
 /// A handle to the audit log's writer thread.
 #[derive(Clone, Debug)]
 pub struct AuditLog {
-    queue: Arc<SyncSender<QueueEntry>>,
+    queue: Arc<Sender<QueueEntry>>,
+    awaited_slots: Arc<Semaphore>,
     best_effort: Arc<Share>,
     revocation_changes: Arc<Share>,
     gateway_refusal_slots: Arc<Semaphore>,
-    secret_read_slots: Arc<Semaphore>,
-    /// The dropped reads of Secrets that no record has reported yet.
-    unreported_reads: Arc<AtomicU64>,
+    backlogs: Arc<Backlogs>,
     /// A random ID, which tells this process's sequence numbers from those of other replicas and
     /// from those before a restart.
     process: Arc<str>,
@@ -103,8 +121,6 @@ pub struct AuditLog {
     pub rate_limiter: Arc<LogRateLimiter>,
     /// Counts the records that were dropped or could not be written.
     pub lost: Counter,
-    /// Counts the reads of Secrets that did not fit in the queue.
-    pub dropped_reads: Counter,
 }
 
 impl AuditLog {
@@ -114,25 +130,26 @@ impl AuditLog {
         let mut process = [0; 8];
         aws_lc_rs::rand::fill(&mut process).expect("the system provides random numbers");
 
-        let (queue, entries) = sync_channel(QUEUE_CAPACITY);
+        let (queue, entries) = channel();
+        let backlogs = Arc::new(Backlogs::default());
+        let backlogs_for_writer = Arc::clone(&backlogs);
         let lost = Counter::default();
         let lost_for_writer = lost.clone();
         let writer = std::thread::Builder::new()
             .name("audit".into())
-            .spawn(move || run_writer(sink, &entries, &lost_for_writer))?;
+            .spawn(move || run_writer(sink, &entries, &backlogs_for_writer, &lost_for_writer))?;
         Ok((
             Self {
                 queue: Arc::new(queue),
+                awaited_slots: Arc::new(Semaphore::new(MAX_AWAITED)),
                 best_effort: Arc::new(Share::new(MAX_BEST_EFFORT)),
                 revocation_changes: Arc::new(Share::new(MAX_REVOCATION_CHANGES)),
                 gateway_refusal_slots: Arc::new(Semaphore::new(MAX_GATEWAY_REFUSALS)),
-                secret_read_slots: Arc::new(Semaphore::new(MAX_SECRET_READS)),
-                unreported_reads: Arc::default(),
+                backlogs,
                 process: HEXLOWER.encode(&process).into(),
                 next_sequence: Arc::new(AtomicU64::new(1)),
                 rate_limiter: Arc::default(),
                 lost,
-                dropped_reads: Counter::default(),
             },
             writer,
         ))
@@ -144,19 +161,36 @@ impl AuditLog {
         let entry = QueueEntry {
             lines: self.to_line(record, self.take_sequence(1))?,
             record_count: 1,
-            is_secret_read: false,
             result_sender: Some(result_sender),
-            _permit: None,
+            place: Place::try_take(&self.awaited_slots)?,
         };
-        self.queue.try_send(entry).map_err(|_| Unavailable)?;
+        self.queue.send(entry).map_err(|_| Unavailable)?;
         match tokio::time::timeout(WRITE_TIMEOUT, confirmation).await {
             Ok(Ok(true)) => Ok(Audited(())),
             _ => Err(Unavailable),
         }
     }
 
-    /// Queues a record without waiting, or drops it if too many are queued. Used for rejections,
-    /// logouts and gateway requests, which must keep working when the disk is full.
+    /// Waits until the log can take the records of another gateway request. Fails if the log has
+    /// stalled, or if its last write failed. Any successful write ends that failure.
+    pub(crate) async fn admit(&self, backlog: Backlog) -> Result<Admission, Unavailable> {
+        self.backlogs.admit(backlog).await
+    }
+
+    /// Queues a record of an admitted request, however many are queued.
+    pub(crate) fn record_admitted(&self, admission: &Admission, record: &Record<'_>) {
+        let backlog = admission.backlog();
+        self.backlogs.add(backlog);
+
+        let records = std::slice::from_ref(record);
+        let result = self.send(records, self.take_sequence(1), Place::Backlog(backlog));
+        if result.is_err() {
+            self.lost.inc();
+        }
+    }
+
+    /// Queues a record without waiting, or drops it if too many are queued. Used for what must keep
+    /// working when the disk is full, such as rejections, logouts, revocations and break-glass.
     pub fn record_best_effort(&self, record: &Record<'_>) {
         self.queue_or_drop(&self.best_effort, std::slice::from_ref(record));
     }
@@ -188,34 +222,21 @@ impl AuditLog {
     /// [`Self::lost`], which raises an alert: the caller reports it in a later record.
     pub fn record_gateway_refusal(&self, record: &Record<'_>) -> Result<(), Unavailable> {
         // The caller tries again, so a full queue must not leave a gap in the sequence.
-        let permit = try_acquire(&self.gateway_refusal_slots)?;
-        self.send(std::slice::from_ref(record), self.take_sequence(1), permit)
-    }
-
-    /// Queues the record that `build` returns, without waiting. `build` is given the number of
-    /// earlier reads that were dropped, and that no record has reported yet.
-    pub fn record_secret_read<'a>(&self, build: impl FnOnce(Option<NonZeroU64>) -> Record<'a>) {
-        let left_out = self.unreported_reads.swap(0, Ordering::Relaxed);
-        let record = build(NonZeroU64::new(left_out));
-
-        if self.try_queue(&self.secret_read_slots, &[record]).is_err() {
-            self.dropped_reads.inc();
-            self.unreported_reads
-                .fetch_add(left_out + 1, Ordering::Relaxed);
-        }
+        let place = Place::try_take(&self.gateway_refusal_slots)?;
+        self.send(std::slice::from_ref(record), self.take_sequence(1), place)
     }
 
     /// Numbers the records first, so that they leave a gap in the sequence if they are dropped.
     fn try_queue(&self, slots: &Arc<Semaphore>, records: &[Record<'_>]) -> Result<(), Unavailable> {
         let first_sequence = self.take_sequence(records.len());
-        self.send(records, first_sequence, try_acquire(slots)?)
+        self.send(records, first_sequence, Place::try_take(slots)?)
     }
 
     fn send(
         &self,
         records: &[Record<'_>],
         first_sequence: u64,
-        permit: OwnedSemaphorePermit,
+        place: Place,
     ) -> Result<(), Unavailable> {
         let mut lines = Vec::new();
         for (record, sequence) in records.iter().zip(first_sequence..) {
@@ -225,13 +246,10 @@ impl AuditLog {
         let entry = QueueEntry {
             lines,
             record_count: records.len(),
-            is_secret_read: records
-                .iter()
-                .all(|it| matches!(it.event, Event::SecretRead)),
             result_sender: None,
-            _permit: Some(permit),
+            place,
         };
-        self.queue.try_send(entry).map_err(|_| Unavailable)
+        self.queue.send(entry).map_err(|_| Unavailable)
     }
 
     /// Reserves `count` consecutive numbers, and returns the first.
@@ -250,30 +268,34 @@ impl AuditLog {
     }
 }
 
-fn try_acquire(slots: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, Unavailable> {
-    Arc::clone(slots)
-        .try_acquire_owned()
-        .map_err(|_| Unavailable)
-}
-
-fn run_writer(mut sink: impl Sink, entries: &Receiver<QueueEntry>, lost: &Counter) {
+fn run_writer<S: Sink>(
+    mut sink: S,
+    entries: &Receiver<QueueEntry>,
+    backlogs: &Backlogs,
+    lost: &Counter,
+) {
     // A failed write can leave half a line. A newline then separates it from the next record.
     let mut write_failed = false;
     let mut waiting_reads = VecDeque::new();
-    while let Some(batch) = next_batch(entries, &mut waiting_reads) {
+    while let Some(batch) = next_batch(entries, &mut waiting_reads, S::MAX_BATCH_SIZE) {
         let mut lines = if write_failed {
             b"\n".to_vec()
         } else {
             Vec::new()
         };
         lines.extend(batch.iter().flat_map(|entry| &entry.lines));
+
+        backlogs.begin_write();
         let result = sink.write_lines(&lines);
         write_failed = result.is_err();
+        let admitted_records = batch.iter().filter_map(|entry| entry.place.backlog());
+        backlogs.end_write(admitted_records, write_failed);
+
         if let Err(error) = result {
             let records: usize = batch.iter().map(|entry| entry.record_count).sum();
             lost.inc_by(records as u64);
-            tracing::error!(%error, records, "failed to write audit records; no \
-                certificates are issued until this is fixed");
+            tracing::error!(%error, records, "failed to write audit records; logins \
+                and changes through the gateway are refused until this is fixed");
         }
         for sender in batch.into_iter().filter_map(|entry| entry.result_sender) {
             // Sending fails if the request has stopped waiting. Its certificate is then never
@@ -288,6 +310,7 @@ fn run_writer(mut sink: impl Sink, entries: &Receiver<QueueEntry>, lost: &Counte
 fn next_batch(
     entries: &Receiver<QueueEntry>,
     waiting_reads: &mut VecDeque<QueueEntry>,
+    max_size: usize,
 ) -> Option<Vec<QueueEntry>> {
     let first = if waiting_reads.is_empty() {
         Some(entries.recv().ok()?)
@@ -295,17 +318,19 @@ fn next_batch(
         None
     };
 
-    let mut read_count = waiting_reads.len().min(MAX_READS_PER_BATCH);
+    let max_reads = MAX_READS_PER_BATCH.min(max_size / 2);
+    let mut read_count = waiting_reads.len().min(max_reads);
     let mut batch: Vec<_> = waiting_reads.drain(..read_count).collect();
     for entry in first.into_iter().chain(entries.try_iter()) {
-        if entry.is_secret_read && read_count == MAX_READS_PER_BATCH {
+        let is_secret_read = entry.place.backlog() == Some(Backlog::SecretReads);
+        if is_secret_read && read_count == max_reads {
             waiting_reads.push_back(entry);
             continue;
         }
 
-        read_count += usize::from(entry.is_secret_read);
+        read_count += usize::from(is_secret_read);
         batch.push(entry);
-        if batch.len() == MAX_BATCH_SIZE {
+        if batch.len() == max_size {
             break;
         }
     }

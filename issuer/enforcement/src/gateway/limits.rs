@@ -35,3 +35,14 @@ pub(super) fn report(services: &Services, credential: &GatewayCredential, reject
         ),
     }
 }
+
+/// The audit record of such a refusal may never be written, so the log has a line too.
+pub(super) fn report_audit_unavailable(services: &Services) {
+    let now = (services.clock)();
+    if services.audit.rate_limiter.allow("audit", now).is_some() {
+        tracing::warn!(
+            "refused a request, because its audit record could not be written; check the disk of \
+             audit.file, or the program that reads standard output"
+        );
+    }
+}

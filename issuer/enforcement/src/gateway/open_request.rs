@@ -20,15 +20,14 @@ use super::ending::CloseReason;
 use super::headers::AUDIT_ID;
 use super::refusals::Attempt;
 use super::registry::Registration;
-use super::{Gateway, Rejection, SentRequest, Services};
+use super::{Gateway, Rejection, SentRequest, Services, limits};
 use crate::audit::{
-    AuthMethod, Closed, Event, GatewayDetails, GatewayRead, GatewayRequest, PodAccess, Record,
+    Admission, AuthMethod, Backlog, Closed, Event, ExecCommand, GatewayDetails, GatewayRequest,
+    PodAccess, Record,
 };
 
 /// Maximum recorded length of a path, in bytes.
 pub(super) const MAX_PATH_LEN: usize = 1024;
-/// Maximum recorded length of a command, in bytes. Container runtimes split log lines at 16 KiB.
-const MAX_COMMAND_LEN: usize = 8 * 1024;
 
 /// An open request. Dropping it updates the metrics and writes the audit record, however the
 /// request ends.
@@ -39,9 +38,11 @@ pub(super) struct OpenRequest {
     method: Method,
     path: String,
     remote: RemoteAddr,
-    is_mutating: bool,
     is_dry_run: bool,
-    reads_secrets: bool,
+    /// The kind of record that the request gets once it has been forwarded, if any.
+    backlog: Option<Backlog>,
+    /// `None` for a request that does not wait for the audit log. Its records are best-effort.
+    admission: Option<Admission>,
     target: Option<Box<Target>>,
     /// Whether the request was sent to the API server. If not, it gets no `gateway.passed` record,
     /// except under break-glass.
@@ -69,6 +70,15 @@ impl OpenRequest {
     ) -> Self {
         gateway.services.metrics.add_in_flight(1);
 
+        // Under sudo, all reads are audited, so that the use of a role can be reviewed.
+        let is_mutating = !request.method().is_safe() && !info.is_review();
+        let is_elevated = registration.credential.elevation().is_some();
+        let backlog = if is_mutating || is_elevated || registration.stream_path.is_some() {
+            Some(Backlog::Requests)
+        } else {
+            info.reads_secrets().then_some(Backlog::SecretReads)
+        };
+
         Self {
             gateway,
             registration,
@@ -76,9 +86,9 @@ impl OpenRequest {
             method: request.method().clone(),
             path: sanitize(request.uri().path(), MAX_PATH_LEN).into_owned(),
             remote,
-            is_mutating: !request.method().is_safe() && !info.is_review(),
             is_dry_run: info.is_dry_run(),
-            reads_secrets: info.reads_secrets(),
+            backlog,
+            admission: None,
             target: Target::of(info).map(Box::new),
             is_forwarded: false,
             acting_as: None,
@@ -114,6 +124,28 @@ impl OpenRequest {
             Origin::Emergency(_) => {}
         }
         rejection
+    }
+
+    /// The backlog for which the request must wait before it is forwarded. Break-glass and `revoke`
+    /// do not wait, because an operator needs them during an incident.
+    pub(super) fn required_backlog(&self, info: &RequestInfo<'_>) -> Option<Backlog> {
+        let backlog = self.backlog?;
+        match self.registration.credential.origin() {
+            Origin::Login(_) => (!info.is_for_revocations()).then_some(backlog),
+            Origin::Emergency(_) => None,
+        }
+    }
+
+    /// Waits until the audit log can take the request's records.
+    pub(super) async fn wait_for_audit_log(&mut self, backlog: Backlog) -> Result<(), Rejection> {
+        let services = &self.gateway.services;
+        let Ok(admission) = services.audit.admit(backlog).await else {
+            limits::report_audit_unavailable(services);
+            return Err(Rejection::audit_unavailable());
+        };
+
+        self.admission = Some(admission);
+        Ok(())
     }
 
     /// Call this just before the request is sent to the API server.
@@ -265,45 +297,32 @@ impl OpenRequest {
             container: shell
                 .and_then(|shell| shell.container.as_deref())
                 .map(sanitize_name),
-            command: shell
+            exec: shell
                 .and_then(|shell| shell.command.as_deref())
-                .map(sanitize_command),
+                .map(|command| self.describe_command(command)),
             tty: shell.map(|shell| shell.tty),
             exit_code: self.exit_code(),
             recording: self.recording.as_ref().map(RecordingId::to_string),
         })
     }
 
+    fn describe_command(&self, command: &[String]) -> ExecCommand {
+        if (self.gateway.services.settings)().audits_arguments {
+            ExecCommand::in_full(command)
+        } else {
+            ExecCommand::without_arguments(command)
+        }
+    }
+
     fn audit(&self, event: Event, details: GatewayDetails<'_>) {
         audit(
             &self.gateway.services,
+            self.admission.as_ref(),
             event,
             &self.audit_id,
             &self.remote.0.to_string(),
             details,
         );
-    }
-
-    fn audit_secret_read(&self) {
-        let services = &self.gateway.services;
-        let cluster = services.cluster();
-        let remote = self.remote.0.to_string();
-        let context = AuditContext::default();
-
-        services.audit.record_secret_read(|left_out| Record {
-            time: (services.clock)().to_rfc3339(),
-            event: Event::SecretRead,
-            request_id: &self.audit_id,
-            remote: &remote,
-            cluster: &cluster.id,
-            refusal: None,
-            context: &context,
-            certificate: None,
-            gateway_request: Some(GatewayDetails::Read(GatewayRead {
-                read: self.describe(),
-                left_out,
-            })),
-        });
     }
 }
 
@@ -324,37 +343,35 @@ impl Drop for OpenRequest {
             }
         }
 
-        let credential = &self.registration.credential;
-        let is_audited = match credential.origin() {
-            // Under sudo, all reads are audited, so that the use of a role can be reviewed.
-            Origin::Login(_) => {
-                self.is_forwarded
-                    && (self.is_long_running()
-                        || self.is_mutating
-                        || credential.elevation().is_some())
-            }
+        let backlog = match self.registration.credential.origin() {
+            Origin::Login(_) => self.backlog.filter(|_| self.is_forwarded),
             // Even if the gateway refused the request or handled it itself.
-            Origin::Emergency(_) => true,
+            Origin::Emergency(_) => Some(Backlog::Requests),
         };
-        if is_audited {
-            self.audit(
-                Event::GatewayRequest,
-                GatewayDetails::Passed(self.describe()),
-            );
-        } else if self.reads_secrets && self.is_forwarded {
-            self.audit_secret_read();
+        match backlog {
+            Some(Backlog::Requests) => {
+                let request = self.describe();
+                self.audit(Event::GatewayRequest, GatewayDetails::Passed(request));
+            }
+            Some(Backlog::SecretReads) => {
+                let read = self.describe();
+                self.audit(Event::SecretRead, GatewayDetails::Read { read });
+            }
+            None => {}
         }
     }
 }
 
+/// Queues a record. Without an admission, it is dropped if too many are queued.
 pub(super) fn audit(
     services: &Services,
+    admission: Option<&Admission>,
     event: Event,
     request_id: &str,
     remote: &str,
     details: GatewayDetails<'_>,
 ) {
-    services.audit.record_best_effort(&Record {
+    let record = Record {
         time: (services.clock)().to_rfc3339(),
         event,
         request_id,
@@ -364,31 +381,18 @@ pub(super) fn audit(
         context: &AuditContext::default(),
         certificate: None,
         gateway_request: Some(details),
-    });
+    };
+
+    match admission {
+        Some(admission) => services.audit.record_admitted(admission, &record),
+        None => services.audit.record_best_effort(&record),
+    }
 }
 
 /// Whether a request or response upgrades its connection to WebSocket.
 pub(super) fn is_websocket(headers: &HeaderMap) -> bool {
     let protocol = headers.get(UPGRADE);
     protocol.is_some_and(|protocol| protocol.as_bytes().eq_ignore_ascii_case(b"websocket"))
-}
-
-/// Escapes a command's arguments, and truncates the command after about [`MAX_COMMAND_LEN`] bytes.
-fn sanitize_command(command: &[String]) -> Vec<String> {
-    let mut arguments = Vec::new();
-    let mut remaining_len = MAX_COMMAND_LEN;
-    for argument in command {
-        if remaining_len == 0 {
-            arguments.push("…".to_owned());
-            break;
-        }
-
-        let argument = sanitize(argument, remaining_len).into_owned();
-        // In JSON, each argument also needs two quotes and a comma.
-        remaining_len = remaining_len.saturating_sub(argument.len() + r#""","#.len());
-        arguments.push(argument);
-    }
-    arguments
 }
 
 /// Returns a random version 4 UUID, the form of the API server's own audit IDs.

@@ -77,6 +77,11 @@ impl Pipeline<'_> {
         }
         headers::check_upgrade(request.headers())?;
 
+        if let Some(backlog) = open_request.required_backlog(&self.info) {
+            let result = open_request.wait_for_audit_log(backlog).await;
+            result.map_err(|rejection| open_request.refuse(request.headers(), rejection))?;
+        }
+
         let impersonation =
             Impersonation::from_headers(request.headers()).map_err(|rejection| {
                 open_request.refuse(request.headers(), rejection.of_impersonation())

@@ -179,6 +179,16 @@ impl Rejection {
         )
     }
 
+    /// The audit log has stalled or failed. After a failure, this refusal's own record shows whether
+    /// the log works again, so a retry may succeed.
+    pub(super) fn audit_unavailable() -> Self {
+        let detail = "this request needs an audit record, and the audit log cannot be written";
+        Self {
+            audit_reason: Some("audit-unavailable"),
+            ..Self::unavailable(detail).retryable()
+        }
+    }
+
     fn revocations_unknown(denied: &AccessDenied) -> Self {
         let mut rejection = Self::unavailable(&denied.to_string()).retryable();
         rejection.message.push_str(

@@ -13,6 +13,8 @@ pub struct Settings {
     /// A connection verifies its credential again whenever this is another allocation.
     pub cluster: Arc<Cluster>,
     pub recording: Option<Arc<Recording>>,
+    /// Whether audit records have the arguments of `exec`.
+    pub audits_arguments: bool,
 }
 
 /// The active settings for session recording.

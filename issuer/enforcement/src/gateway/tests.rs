@@ -54,6 +54,7 @@ pub(super) fn services() -> Services {
         settings: Arc::new(move || Settings {
             cluster: Arc::clone(&cluster),
             recording: None,
+            audits_arguments: false,
         }),
         revocations: RevocationCache::new(Mode::BestEffort).0,
         audit: AuditLog::start(tempfile::tempfile().unwrap()).unwrap().0,

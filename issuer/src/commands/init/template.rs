@@ -89,7 +89,7 @@ revocation:
   mode: {mode}
   {kubeconfig}
 
-# The audit log has one line of JSON for each certificate. If that line cannot be written, the certificate is not issued.
+# The audit log has one line of JSON for each event. While it cannot be written, logins and changes through the gateway are refused.
 audit:
   file: "-"                 # standard output, or a file to append to
 {findings}"#,

@@ -9,7 +9,8 @@ fn explains_invalid_audit_section() {
         (
             "file: \"-\"",
             "path: \"-\"",
-            "audit.path: unknown field `path`, expected one of `file`, `expected`, `allowed`",
+            "audit.path: unknown field `path`, expected one of `file`, `commandArguments`, \
+             `expected`, `allowed`",
         ),
         ("  file: \"-\"", "", "missing field `audit`"),
     ] {

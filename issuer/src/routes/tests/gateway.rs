@@ -1,5 +1,6 @@
 //! The gateway, tested against a fake API server that echoes request headers.
 
+mod audit_outages;
 mod break_glass;
 mod closing;
 mod constrained_verbs;

@@ -4,7 +4,12 @@ use futures_util::FutureExt as _;
 use gatepass_core::audit_context::AuditContext;
 
 use super::*;
+use crate::audit::Event;
+use crate::audit::backlog::{MAX_BACKLOG, STALL_TIMEOUT};
 use crate::testing::{CapturedLog, MemorySink};
+
+/// More records than any share of the queue holds.
+const FLOOD: usize = 4096;
 
 /// A sink that writes half of its input and then fails, while `broken` is set.
 #[derive(Clone, Default)]
@@ -96,12 +101,8 @@ async fn times_out_on_stuck_sink() {
 #[tokio::test(start_paused = true)]
 async fn rejects_immediately_when_queue_is_full() {
     let (log, _writer) = AuditLog::start(StuckSink).unwrap();
-    // The sink may already hold one batch.
-    for _ in 0..QUEUE_CAPACITY + MAX_BATCH_SIZE {
-        assert!(!matches!(
-            write_record(&log, "").now_or_never(),
-            Some(Ok(_))
-        ));
+    for _ in 0..MAX_AWAITED {
+        assert!(write_record(&log, "").now_or_never().is_none());
     }
     let result = write_record(&log, "one more").now_or_never();
     assert_eq!(result.unwrap().unwrap_err(), Unavailable);
@@ -122,7 +123,7 @@ async fn reserves_queue_space_for_certificates() {
     let (release, release_receiver) = std::sync::mpsc::channel();
     let (log, _writer) = AuditLog::start(BlockingSink(release_receiver)).unwrap();
     let audit_context = AuditContext::default();
-    for _ in 0..2 * QUEUE_CAPACITY {
+    for _ in 0..FLOOD {
         log.record_best_effort(&record_with_id("", &audit_context));
     }
     let mut login = std::pin::pin!(write_record(&log, "login"));
@@ -190,7 +191,7 @@ async fn gateway_refusals_displace_no_other_record() {
     let audit_context = AuditContext::default();
     let record = record_with_id("", &audit_context);
 
-    let queued = (0..2 * QUEUE_CAPACITY).filter(|_| log.record_gateway_refusal(&record).is_ok());
+    let queued = (0..FLOOD).filter(|_| log.record_gateway_refusal(&record).is_ok());
     assert_eq!(queued.count(), MAX_GATEWAY_REFUSALS);
 
     for _ in 0..MAX_BEST_EFFORT {
@@ -225,19 +226,13 @@ async fn dropped_records_leave_a_gap_in_the_sequence() {
     let record = || record_with_id("", &audit_context);
     write_record(&log, "first").await.unwrap();
 
-    let _full = [
-        &log.revocation_changes.slots,
-        &log.secret_read_slots,
-        &log.gateway_refusal_slots,
-    ]
-    .map(occupy);
+    let _full = [&log.revocation_changes.slots, &log.gateway_refusal_slots].map(occupy);
     log.record_revocation_changes(&[record(), record()]);
-    log.record_secret_read(|_| record());
     // The caller repeats this one, so it is not lost.
     log.record_gateway_refusal(&record()).unwrap_err();
 
-    assert_eq!(written_sequence(&log, &sink).await, [1, 5]);
-    assert_eq!((log.lost.get(), log.dropped_reads.get()), (2, 1));
+    assert_eq!(written_sequence(&log, &sink).await, [1, 4]);
+    assert_eq!(log.lost.get(), 2);
 }
 
 #[tokio::test]
@@ -258,58 +253,85 @@ async fn writes_a_batch_that_is_larger_than_the_queue() {
     let sink = MemorySink::default();
     let (log, _writer) = AuditLog::start(sink.clone()).unwrap();
     let audit_context = AuditContext::default();
-    let batch = (0..2 * QUEUE_CAPACITY).map(|_| record_with_id("", &audit_context));
+    let batch = (0..FLOOD).map(|_| record_with_id("", &audit_context));
 
     log.record_revocation_changes(&batch.collect::<Vec<_>>());
 
-    let expected: Vec<u64> = (1..).take(2 * QUEUE_CAPACITY + 1).collect();
+    let expected: Vec<u64> = (1..).take(FLOOD + 1).collect();
     assert_eq!(written_sequence(&log, &sink).await, expected);
 }
 
-#[tokio::test]
-async fn next_read_reports_the_dropped_ones_once() {
-    let (log, _writer) = AuditLog::start(MemorySink::default()).unwrap();
+/// Queues records of one admitted request, as many streams do when they end at once.
+async fn queue_admitted(log: &AuditLog, backlog: Backlog, count: usize) {
+    let admission = log.admit(backlog).await.unwrap();
     let audit_context = AuditContext::default();
-    let read = || {
-        let mut reported = None;
-        log.record_secret_read(|left_out| {
-            reported = left_out.map(NonZeroU64::get);
-            record_with_id("", &audit_context)
-        });
-        reported
-    };
-
-    let full = occupy(&log.secret_read_slots);
-    for _ in 0..3 {
-        read();
+    for _ in 0..count {
+        log.record_admitted(&admission, &record_with_id("admitted", &audit_context));
     }
-    drop(full);
-
-    assert_eq!([read(), read()], [Some(3), None]);
 }
 
 #[tokio::test]
-async fn secret_reads_displace_no_other_record() {
-    let (log, _writer) = AuditLog::start(StuckSink).unwrap();
-    let audit_context = AuditContext::default();
-    let record = || record_with_id("", &audit_context);
+async fn full_backlog_displaces_no_other_record() {
+    for (full, other) in [
+        (Backlog::SecretReads, Backlog::Requests),
+        (Backlog::Requests, Backlog::SecretReads),
+    ] {
+        let (log, _writer) = AuditLog::start(StuckSink).unwrap();
+        let audit_context = AuditContext::default();
+        let record = record_with_id("", &audit_context);
 
-    for _ in 0..MAX_SECRET_READS + QUEUE_CAPACITY {
-        log.record_secret_read(|_| record());
-    }
-    assert_eq!(log.dropped_reads.get(), QUEUE_CAPACITY as u64);
+        queue_admitted(&log, full, FLOOD).await;
 
-    for _ in 0..MAX_GATEWAY_REFUSALS {
-        log.record_gateway_refusal(&record()).unwrap();
+        assert!(!matches!(log.admit(full).now_or_never(), Some(Ok(_))));
+        log.admit(other).await.unwrap();
+        log.record_gateway_refusal(&record).unwrap();
+        log.record_best_effort(&record);
+        assert!(log.record(&record).now_or_never().is_none());
+        assert_eq!(log.lost.get(), 0);
     }
-    for _ in 0..MAX_BEST_EFFORT {
-        log.record_best_effort(&record());
-        assert!(
-            log.record(&record()).now_or_never().is_none(),
-            "the record should be queued"
-        );
+}
+
+#[tokio::test(start_paused = true)]
+async fn full_backlog_waits_while_the_log_progresses_and_fails_once_it_stalls() {
+    let backlogs = Backlogs::default();
+    for _ in 0..MAX_BACKLOG {
+        backlogs.add(Backlog::Requests);
     }
-    assert_eq!(log.lost.get(), 0);
+
+    // These writes are slow, and have only records of other kinds.
+    let mut admission = std::pin::pin!(backlogs.admit(Backlog::Requests));
+    for _ in 0..3 {
+        backlogs.begin_write();
+        let wait = tokio::time::timeout(STALL_TIMEOUT - Duration::from_secs(1), &mut admission);
+        wait.await.expect_err("the request still waits");
+        backlogs.end_write(std::iter::empty(), false);
+    }
+    backlogs.end_write([Backlog::Requests].into_iter(), false);
+    admission.await.unwrap();
+
+    // The second request does not wait again for a write that is known to have stalled.
+    backlogs.add(Backlog::Requests);
+    backlogs.begin_write();
+    let start = tokio::time::Instant::now();
+    for _ in 0..2 {
+        backlogs.admit(Backlog::Requests).await.unwrap_err();
+        assert_eq!(start.elapsed().as_secs(), STALL_TIMEOUT.as_secs());
+    }
+}
+
+#[tokio::test]
+async fn failed_write_admits_no_request_until_one_succeeds() {
+    let sink = FlakySink::default();
+    let (log, _writer) = AuditLog::start(sink.clone()).unwrap();
+
+    for is_broken in [true, false] {
+        *sink.broken.lock().unwrap() = is_broken;
+        assert_eq!(write_record(&log, "").await.is_err(), is_broken);
+
+        for backlog in [Backlog::Requests, Backlog::SecretReads] {
+            assert_eq!(log.admit(backlog).await.is_err(), is_broken);
+        }
+    }
 }
 
 #[tokio::test]
@@ -344,12 +366,8 @@ fn login_does_not_wait_for_a_backlog_of_secret_reads() {
     let audit_context = AuditContext::default();
 
     let blocked_sink = sink.lines.lock().unwrap();
-    for _ in 0..MAX_SECRET_READS {
-        log.record_secret_read(|_| Record {
-            event: Event::SecretRead,
-            ..record_with_id("read", &audit_context)
-        });
-    }
+    let reads = queue_admitted(&log, Backlog::SecretReads, FLOOD);
+    reads.now_or_never().unwrap();
     log.record_best_effort(&record_with_id("login", &audit_context));
     drop((blocked_sink, log));
     writer.join().unwrap();
@@ -357,5 +375,5 @@ fn login_does_not_wait_for_a_backlog_of_secret_reads() {
     let records = sink.records();
     let position = records.iter().position(|it| it["requestId"] == "login");
     assert!(position.unwrap() <= 2 * MAX_READS_PER_BATCH, "{position:?}");
-    assert_eq!(records.len(), MAX_SECRET_READS + 1);
+    assert_eq!(records.len(), FLOOD + 1);
 }

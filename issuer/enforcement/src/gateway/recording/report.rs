@@ -147,6 +147,7 @@ impl Reporter {
     fn audit(&self, event: Event, details: GatewayDetails<'_>) {
         audit(
             &self.services,
+            None,
             event,
             &self.request_id,
             &self.remote,

@@ -61,8 +61,46 @@ async fn open_record_nests_request_members_under_stream() {
 }
 
 #[tokio::test]
-async fn audits_pod_container_and_command() {
+async fn audits_only_the_program_of_a_command() {
     let fixture = GatewayFixture::new().await;
+
+    for (query, program, omitted) in [
+        ("command=ls", json!(["ls"]), Value::Null),
+        (
+            "command=mysql&command=-phunter2&command=",
+            json!(["mysql"]),
+            json!(2),
+        ),
+        ("command=mysql+-phunter2", json!(["mysql"]), json!(1)),
+        ("command=mysql%0A-phunter2", json!(["mysql"]), json!(1)),
+        (
+            "command=PASSWORD%3Dhunter2&command=psql",
+            json!(["PASSWORD"]),
+            json!(2),
+        ),
+        ("command=%1bls", json!([r"\u{1b}ls"]), Value::Null),
+        ("", json!([]), Value::Null),
+    ] {
+        let path = format!("/api/v1/namespaces/shop/pods/web/exec?{query}");
+        fixture
+            .get_with_key(&path, Some(&fixture.key_id), &WEBSOCKET)
+            .await;
+
+        let [open_record, final_record] = fixture.take_records().await.try_into().unwrap();
+        for request in [&open_record["stream"], &final_record] {
+            assert_eq!(request["command"], program, "{query}");
+            assert_eq!(request["omittedArguments"], omitted, "{query}");
+            assert!(!request.to_string().contains("hunter2"), "{request}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn audits_pod_container_and_command() {
+    let issuer = TestIssuer::configured(|yaml| {
+        yaml.replace("\naudit:\n", "\naudit:\n  commandArguments: true\n") + "gateway: {}\n"
+    });
+    let fixture = GatewayFixture::with_issuer(issuer, |_| Router::new()).await;
     let audited_members = async |subresource: &str| {
         let path = format!("/api/v1/namespaces/shop/pods/w%65b/{subresource}");
         fixture
