@@ -6,4 +6,5 @@ mod proxies;
 mod recording;
 mod renewal;
 mod scoped_access;
+mod spdy;
 mod streams;

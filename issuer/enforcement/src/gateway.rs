@@ -17,6 +17,7 @@
 //! | `response_body` | streams a response, and times how long its client leaves it unread |
 //! | `ending` | decides how a closed request ends |
 //! | `shell_closer`, `watch_closer` | tells the user why a shell or a watch is closed |
+//! | `spdy_status` | makes an `exec` over SPDY fail if it is cut |
 //! | `open_request`, `refusals` | audit records and metrics |
 //! | `limits` | tells operators that a limit was reached |
 //! | `recording` | records `exec` and `attach` |
@@ -40,6 +41,7 @@ mod response_body;
 mod services;
 mod settings;
 mod shell_closer;
+mod spdy_status;
 mod watch_closer;
 
 use std::collections::BTreeSet;

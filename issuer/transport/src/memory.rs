@@ -39,10 +39,9 @@ pub struct Shedding<T> {
 }
 
 /// Chooses among `stalls`, each of which has its duration. Calls `memory_use` only if so many have
-/// stalled that its result matters. Those that `is_shed_last` selects are spared before any other.
+/// stalled that its result matters.
 pub fn choose<T>(
     stalls: impl IntoIterator<Item = (Duration, T)>,
-    is_shed_last: impl Fn(&T) -> bool,
     memory_use: MemoryUse,
 ) -> Option<Shedding<T>> {
     let mut stalls: Vec<_> = stalls
@@ -70,7 +69,7 @@ pub fn choose<T>(
         "closing stalled requests or connections, because this replica is near its memory limit; \
          if this recurs, raise the limit or add replicas"
     );
-    stalls.sort_by_key(|(stall, stalled)| (is_shed_last(stalled), Reverse(*stall)));
+    stalls.sort_by_key(|(stall, _)| Reverse(*stall));
     let longest = stalls.into_iter().take(count);
     Some(Shedding {
         stalled: longest.map(|(_, stalled)| stalled).collect(),
@@ -113,7 +112,7 @@ mod tests {
         let stalls = seconds
             .into_iter()
             .map(|stall| (Duration::from_secs(stall), stall));
-        choose(stalls, |_| false, memory_use).map_or(Vec::new(), |shedding| shedding.stalled)
+        choose(stalls, memory_use).map_or(Vec::new(), |shedding| shedding.stalled)
     }
 
     #[test]

@@ -27,14 +27,14 @@ use crate::gateway::metric;
 static DIRS: TestDirs = TestDirs::new("streams");
 
 /// A gateway for the node's cluster, and its identity provider.
-struct Gateway {
-    issuer: Issuer,
-    idp: Idp,
-    node: &'static Node,
+pub(super) struct Gateway {
+    pub(super) issuer: Issuer,
+    pub(super) idp: Idp,
+    pub(super) node: &'static Node,
 }
 
 impl Gateway {
-    fn new(name: &'static str, edit_config: impl FnOnce(&mut Value)) -> Self {
+    pub(super) fn new(name: &'static str, edit_config: impl FnOnce(&mut Value)) -> Self {
         let (dir, node) = (DIRS.dir(name), Node::shared());
         let idp = Idp::start(&dir.join("idp"));
         let setup = IssuerSetup::init(&dir.join("issuer"), name, &idp);
@@ -45,11 +45,17 @@ impl Gateway {
         Self { issuer, idp, node }
     }
 
-    /// A user with `cluster-admin`.
-    fn administrator(&self, user: &'static str) -> Machine {
+    /// A user without a role of their own.
+    pub(super) fn user(&self, user: &'static str) -> Machine {
         let machine = Machine::new(&self.issuer.dir().join(user), user, &self.idp);
         machine.trust_issuer(&self.issuer);
         machine.write_kubeconfig(&kubeconfig(vec![self.issuer.gateway_entry("here")]));
+        machine
+    }
+
+    /// A user with `cluster-admin`.
+    fn administrator(&self, user: &'static str) -> Machine {
+        let machine = self.user(user);
         self.grant_cluster_admin(user);
         machine
     }

@@ -219,20 +219,7 @@ impl OpenRequest {
             self.audit(Event::StreamOpened, GatewayDetails::Opened { stream });
         }
 
-        let is_shell = matches!(
-            self.target(),
-            Some(Target::Shell(_) | Target::IndirectShell)
-        );
-        if is_shell
-            && status == StatusCode::SWITCHING_PROTOCOLS
-            && !is_websocket(response.headers())
-        {
-            self.registration.mark_spdy_shell();
-        }
-
-        let is_exec =
-            matches!(self.target(), Some(Target::Shell(shell)) if shell.command.is_some());
-        if is_exec && is_websocket(response.headers()) {
+        if self.is_exec() && is_websocket(response.headers()) {
             self.exit_status = Some(Box::default());
         }
     }
@@ -252,6 +239,10 @@ impl OpenRequest {
     /// The target of an `exec`, `attach` or `port-forward` request. `None` for other requests.
     pub(super) fn target(&self) -> Option<&Target> {
         self.target.as_deref()
+    }
+
+    pub(super) fn is_exec(&self) -> bool {
+        matches!(self.target(), Some(Target::Shell(shell)) if shell.command.is_some())
     }
 
     fn describe(&self) -> GatewayRequest<'_> {

@@ -27,6 +27,7 @@ use tokio_util::io::InspectReader;
 use super::impersonation::Impersonation;
 use super::open_request::OpenRequest;
 use super::response_body::stream_response;
+use super::spdy_status::{self, StatusRequired};
 use super::{
     CredentialSource, Gateway, REVIEW_TIMEOUT, Rejection, SentRequest, cookie, delegation, headers,
     recording, shell_closer, upstream_failure, watch_closer, with_review_timeout,
@@ -274,6 +275,7 @@ impl Pipeline<'_> {
         let upstream_io = hyper::upgrade::on(&mut response);
         let is_shell = matches!(open_request.target(), Some(Target::Shell(_)))
             && recording::is_decodable(response.headers());
+        let is_spdy_exec = open_request.is_exec() && spdy_status::is_sent(response.headers());
         let registration = Arc::clone(open_request.registration());
 
         self.connection.set_tunnel(Box::pin(async move {
@@ -288,6 +290,9 @@ impl Pipeline<'_> {
                         let _result = copy_bidirectional(&mut client_io, &mut upstream_io).await;
                     };
                     shell_closer::run(registration, upstream_io, relay).await;
+                } else if is_spdy_exec {
+                    let mut upstream_io = StatusRequired::new(upstream_io);
+                    let _result = copy_bidirectional(&mut client_io, &mut upstream_io).await;
                 } else {
                     let _result = copy_bidirectional(&mut client_io, &mut upstream_io).await;
                 }

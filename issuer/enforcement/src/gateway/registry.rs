@@ -2,7 +2,7 @@
 //! request only when it starts. [`ending`] decides how a closed request ends.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
@@ -72,8 +72,6 @@ pub(super) struct Registration {
     opened_at: Timestamp,
     /// The latest expiry of a renewal that applies to this request, in Unix seconds, or 0.
     renewed_until: AtomicI64,
-    /// See [`Self::mark_spdy_shell`].
-    is_spdy_shell: AtomicBool,
     state: Mutex<State>,
     /// Why and when the request was closed.
     closed: OnceLock<(CloseReason, Instant)>,
@@ -166,7 +164,6 @@ impl Registry {
             stream_path,
             opened_at: now,
             renewed_until: AtomicI64::new(0),
-            is_spdy_shell: AtomicBool::new(false),
             state: Mutex::new(State {
                 stage: Stage::AwaitingResponse,
                 denial_sender: Some(sender),
@@ -276,9 +273,7 @@ impl Registry {
             }
         }
 
-        let is_shed_last =
-            |request: &Arc<Registration>| request.is_spdy_shell.load(Ordering::Relaxed);
-        let Some(shedding) = memory::choose(stalls, is_shed_last, memory_use) else {
+        let Some(shedding) = memory::choose(stalls, memory_use) else {
             return;
         };
         for request in shedding.stalled {
@@ -404,12 +399,6 @@ impl Registration {
         if let Some(reason) = self.close_reason() {
             self.close(reason.clone());
         }
-    }
-
-    /// Makes this request one of the last to be shed. An SPDY client takes any cut for the end of
-    /// the output, so `kubectl exec` would exit with 0.
-    pub(super) fn mark_spdy_shell(&self) {
-        self.is_spdy_shell.store(true, Ordering::Relaxed);
     }
 
     pub(super) fn remove(self: &Arc<Self>) {

@@ -116,7 +116,7 @@ impl Pool {
         loop {
             sleep(SHEDDING_INTERVAL).await;
             let connections = self.anonymous_connections();
-            if let Some(shedding) = memory::choose(connections, |_| false, memory_use) {
+            if let Some(shedding) = memory::choose(connections, memory_use) {
                 shedding.stalled.iter().for_each(ConnectionHandle::reset);
             }
         }
