@@ -11,5 +11,5 @@ mod setup;
 mod ssh;
 mod terraform;
 mod tools;
-mod version_skew;
+pub(crate) mod version_skew;
 mod windows;

@@ -1,5 +1,6 @@
 //! Session renewal, termination, logout and isolation, and where session keys are stored.
 
+mod containers;
 mod hardware_keys;
 mod isolation;
 mod keyring;

@@ -5,7 +5,9 @@
 //! through keyring-core. The kernel keyring, Secret Service and file backends are written here,
 //! because ready-made ones open unlock dialogs on reads and lack timeouts and expiry.
 
+#[cfg(any(not(target_os = "linux"), test, feature = "testing"))]
 mod encrypted;
+mod encryption_key;
 mod entry;
 mod error;
 #[cfg(any(test, feature = "testing"))]
@@ -20,7 +22,9 @@ mod native;
 #[cfg(target_os = "linux")]
 mod secret_service;
 mod sessions;
+mod tagged;
 mod timeout;
+mod untagged;
 
 use std::fmt::Debug;
 use std::path::{Path, PathBuf};
@@ -74,6 +78,10 @@ trait Backend: Debug + Send + Sync {
     fn name(&self) -> &'static str;
     /// Returns `None` if the secret is missing or unreadable.
     fn get(&self, key: &str) -> Result<Option<Secret>, StoreError>;
+    /// Whether [`Self::set`] may be called with this secret.
+    fn accepts(&self, _key: &str, _secret: &[u8]) -> bool {
+        true
+    }
     /// Replaces a secret atomically: after a crash, either the old or the new value is stored.
     fn set(&self, key: &str, secret: &[u8], attributes: &Attributes) -> Result<(), StoreError>;
     /// Deletes a secret and returns whether it existed.
@@ -301,7 +309,7 @@ impl Store {
 
     fn save_in<'a>(
         &self,
-        mut backends: impl Iterator<Item = (&'a dyn Backend, FallbackRule)>,
+        backends: impl Iterator<Item = (&'a dyn Backend, FallbackRule)>,
         entry: &Entry<'_>,
         secret: &[u8],
         expires_in: Option<Duration>,
@@ -311,6 +319,10 @@ impl Store {
             label: entry.label(),
             expires_in,
         };
+
+        let (writable, others): (Vec<_>, Vec<_>) =
+            backends.partition(|(backend, _)| backend.accepts(&key, secret));
+        let mut backends = writable.into_iter();
 
         let mut previous_error = None;
         loop {
@@ -336,7 +348,7 @@ impl Store {
         // Delete the session from the remaining backends. A shell without a desktop would otherwise
         // find an older session there, whose refresh token may already have been used.
         if matches!(entry, Entry::Session { .. }) {
-            for (backend, _) in backends {
+            for (backend, _) in backends.chain(others) {
                 let _ = backend.delete(&key);
             }
         }
@@ -505,21 +517,32 @@ fn keyrings(
     let desktop = secret_service::DesktopKeyring::new(timeout);
     let is_root = rustix::process::getuid().is_root();
 
-    let mut volatile: Vec<Arc<dyn Backend>> = Vec::new();
-    if kernel_allowed.unwrap_or(!is_root) && kernel::is_usable() {
-        let keyring = encrypted::Encrypted::new(dir, kernel::UserKeyring, encrypted::is_session);
-        volatile.push(Arc::new(keyring));
-    }
-    volatile.push(Arc::new(encrypted::Encrypted::new(
-        dir,
-        memory::InMemory,
-        |_| true,
-    )));
+    let [untagged_memory, memory] = shared(dir, memory::InMemory);
+    let volatile = if kernel_allowed.unwrap_or(!is_root) && kernel::is_usable() {
+        let [untagged_kernel, kernel] = shared(dir, kernel::UserKeyring);
+        vec![untagged_kernel, untagged_memory, kernel, memory]
+    } else {
+        vec![untagged_memory, memory]
+    };
 
     Ok((Arc::new(desktop), volatile))
 }
 #[cfg(not(target_os = "linux"))]
 use native::keyrings;
+
+/// This home's two views of a backend that other homes may share. The untagged one must come first,
+/// so that a session of an earlier release stays where it is.
+fn shared(dir: &Path, backend: impl Backend + Clone + 'static) -> [Arc<dyn Backend>; 2] {
+    let untagged = untagged::Untagged {
+        backend: backend.clone(),
+        keys: encryption_key::KeySource::in_home(dir),
+    };
+    let tagged = tagged::Tagged {
+        backend,
+        keys: encryption_key::KeySource::in_home(dir),
+    };
+    [Arc::new(untagged), Arc::new(tagged)]
+}
 
 /// The desktop keyring, and the volatile backends in order of preference.
 type Keyrings = (Arc<dyn Backend>, Vec<Arc<dyn Backend>>);

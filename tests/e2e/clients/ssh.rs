@@ -10,6 +10,7 @@ use harness::client::machine::{CommandOutput, Machine};
 use harness::issuer::IssuerSetup;
 use harness::net::lan::{Host, start_hosts};
 use harness::system::clock::unix_time;
+use harness::system::kernel_keyring;
 use harness::system::leaks::{fragments, in_files, in_text};
 use harness::system::paths::{binary, control_plane, faketime, program};
 use harness::system::process::until;
@@ -140,6 +141,27 @@ impl<'a> Bastion<'a> {
     /// Like `shell`, but disconnects again.
     fn connect_once(&self) {
         disconnect(self.shell());
+    }
+
+    /// Decrypts each entry of Alice's kernel keyring, with the key of the home that stored it.
+    fn kernel_secrets(&self) -> Vec<String> {
+        let script = "for key in $(keyctl rlist @u); do keyctl rdescribe $key; echo; \
+            keyctl pipe $key | base64 -w 0; echo; done";
+        let output = self.run_as(self.alice_uid, script).expect_ok().stdout;
+        let fields: Vec<_> = output.split_whitespace().collect();
+
+        let decrypt = |fields: &[&str]| {
+            let (_, description) = fields[0].rsplit_once(';').expect("a description");
+            let (name, _tag) = description.split_once('@').expect("a tag");
+            let (_, state_dir) = name.rsplit_once(':').expect("a state directory");
+            let payload = data_encoding::BASE64.decode(fields[1].as_bytes());
+
+            let state_dir = self.host.path(state_dir);
+            let secret =
+                kernel_keyring::decrypt(description, &payload.expect("Base64"), &state_dir);
+            String::from_utf8(secret).expect("JSON")
+        };
+        fields.chunks(2).map(decrypt).collect()
     }
 
     /// Runs a script on the host as the given UID, as root on that host could.
@@ -465,31 +487,26 @@ fn remote_root_gains_no_lasting_access() {
     let session = &alice.stored_sessions()[0];
     let key = session["key"].as_str().expect("a string").to_owned();
     let secrets = fragments(world.idp.secrets().into_iter().chain([key]));
-    let keys = bastion.run_as(
-        bastion.alice_uid,
-        "for key in $(keyctl rlist @u); do keyctl pipe $key; echo; done",
-    );
+    let keys = bastion.kernel_secrets().join("\n");
     let kubeconfig_needles = fragments(["client.authentication.k8s.io".to_owned()]);
     let control_matches = in_files(&bastion.host.path("/home"), &kubeconfig_needles, &|_| false);
     assert!(
         !control_matches.is_empty(),
         "positive control: the search finds the kubeconfig"
     );
-    let mut leaks = in_text("the kernel's keyring", &keys.stdout, &secrets);
+    let mut leaks = in_text("the kernel's keyring", &keys, &secrets);
     for dir in ["/home", "/tmp", "/run"] {
         leaks.extend(in_files(&bastion.host.path(dir), &secrets, &|_| false));
     }
     assert!(leaks.is_empty(), "{leaks:#?}");
     let credentials: Vec<Value> = keys
-        .stdout
         .lines()
         .filter_map(|line| serde_json::from_str(line).ok())
         .collect();
     assert_eq!(
         credentials.len(),
         2,
-        "expected Alice's credential and the attacker's: {}",
-        keys.stdout
+        "expected Alice's credential and the attacker's: {keys}"
     );
     for credential in credentials {
         let certificate = credential["certificate"].as_str().expect("PEM");
@@ -650,10 +667,8 @@ fn gateway_keeps_first_certificate_after_renewal() {
     );
     let cached_after = |script: &str| {
         alice.run(&mut bastion.ssh(&[], &[script])).expect_ok();
-        let cached = bastion
-            .run_as(bastion.alice_uid, "keyctl pipe $(keyctl rlist @u)")
-            .expect_ok()
-            .json();
+        let cached: Value =
+            serde_json::from_str(&bastion.kernel_secrets().concat()).expect("one credential");
         ["certificate", "firstCertificate", "key", "pass"].map(|name| cached[name].clone())
     };
 

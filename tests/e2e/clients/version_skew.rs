@@ -18,7 +18,7 @@ static DIRS: TestDirs = TestDirs::new("version_skew");
 
 const PLUGIN: &str = "kubectl-gatepass";
 
-pub(super) fn install_plugin(user: &Machine, program: &Path) {
+pub(crate) fn install_plugin(user: &Machine, program: &Path) {
     let link = user.dir.join("bin").join(PLUGIN);
     fs::remove_file(&link).expect("the harness installed the plugin");
     symlink(program, link).expect("the test directory is writable");

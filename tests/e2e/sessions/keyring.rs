@@ -277,28 +277,6 @@ fn administrators_who_share_root_have_separate_sessions() {
 }
 
 #[test]
-fn other_container_cannot_use_kernel_session() {
-    let world = World::new(&DIRS, "containers");
-    let alice = machine_with_keyring(&world, "alice", Keyring::NoBus);
-    whoami(&alice);
-    alice.forget_credential();
-    // Another container has the same paths and kernel keyring, but its own files.
-    let (state_dir, backup_dir) = (alice.dir.join("state"), alice.dir.join("state-of-alice"));
-    fs::rename(&state_dir, &backup_dir).expect("the scratch directory is writable");
-    expect_no_credential(&alice, "kubectl gatepass login");
-    fs::remove_dir_all(&state_dir).expect("the scratch directory is writable");
-    fs::rename(&backup_dir, &state_dir).expect("the scratch directory is writable");
-    whoami(&alice);
-    assert_eq!(alice.opened_urls().len(), 1, "Alice's session still renews");
-    fs::remove_dir_all(&state_dir).expect("the scratch directory is writable");
-    let stderr = alice.gatepass(&["logout", "--all"]).expect_ok().stderr;
-    assert!(
-        stderr.contains("its refresh token was not revoked"),
-        "{stderr}"
-    );
-}
-
-#[test]
 fn login_works_if_keyring_refuses_writes() {
     let world = World::new(&DIRS, "refusing");
     let alice = machine_with_keyring(&world, "alice", Keyring::Denied);

@@ -1,7 +1,11 @@
 //! The kernel's user keyring, which the tests share with the user who runs them.
 
 use std::fs;
+use std::path::Path;
 
+use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use aws_lc_rs::digest::{SHA256, digest};
+use data_encoding::HEXLOWER;
 #[cfg(target_os = "linux")]
 use linux_keyutils::{Key, KeyRing, KeyRingIdentifier, KeySerialId};
 
@@ -27,6 +31,21 @@ pub fn keys() -> Vec<KernelKey> {
         .lines()
         .filter_map(parse)
         .collect()
+}
+
+/// Decrypts one of the plugin's keys, as any program can that reads its state directory.
+pub fn decrypt(description: &str, payload: &[u8], state_dir: &Path) -> Vec<u8> {
+    let file_name = HEXLOWER.encode(digest(&SHA256, b"gatepass:session-key").as_ref());
+    let file = fs::read(state_dir.join("secrets").join(file_name)).expect("the home has a key");
+    let key = &file[file.len() - AES_256_GCM.key_len()..];
+    let key = LessSafeKey::new(UnboundKey::new(&AES_256_GCM, key).expect("the length fits"));
+
+    let name = description.strip_prefix("gatepass:").expect("the prefix");
+    let (ciphertext, nonce) = payload.split_at(payload.len() - NONCE_LEN);
+    let nonce = Nonce::try_assume_unique_for_key(nonce).expect("the length fits");
+    key.open_in_place(nonce, Aad::from(name), &mut ciphertext.to_vec())
+        .expect("the key belongs to this home")
+        .to_vec()
 }
 
 /// Whether tests can add keys, and find them again to remove them. Containers deny one or both.

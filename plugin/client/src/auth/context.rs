@@ -21,7 +21,7 @@ use crate::os::terminal::Ui;
 use crate::session::Session;
 use crate::ssh_agent::{SshAgent, extra_timeout};
 use crate::store::lock::{LockError, LockKind, Locks};
-use crate::store::{Entry, Store, StoreError};
+use crate::store::{Entry, MEMORY, Store, StoreError};
 
 /// How long to wait for another process's refresh, which takes one request and a few keyring reads.
 const REFRESH_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(45);
@@ -69,8 +69,14 @@ pub fn stored_session(
         return Ok((None, None));
     };
 
-    let attempts = Attempts::new(&store.metadata_dir(), entry, now);
     let session = Session::read(&found.secret, now);
+    // A login replaces this home's session in memory. The record of the last login may be that of
+    // another container, which shares `/dev/shm`.
+    if found.backend == MEMORY {
+        return Ok((session, Some(found.backend)));
+    }
+
+    let attempts = Attempts::new(&store.metadata_dir(), entry, now);
     let session = session.filter(|stored| !attempts.is_superseded_by_other_account(stored));
     Ok((session, Some(found.backend)))
 }

@@ -80,13 +80,13 @@ impl Entry<'_> {
                 client_id,
                 profile,
             } => (SESSION, &[idp, client_id, profile]),
-            Self::BreakGlass { credential } => ("break-glass", &[credential]),
+            Self::BreakGlass { credential } => (BREAK_GLASS, &[credential]),
             Self::HostLease {
                 issuer,
                 profile,
                 host,
             } => (HOST_LEASE, &[issuer, profile, host]),
-            Self::Probe => ("trial", &[]),
+            Self::Probe => (PROBE, &[]),
         };
 
         let mut key = kind.to_owned();
@@ -119,6 +119,11 @@ pub(crate) fn is_credential_from(key: &str, issuer: &str) -> bool {
     parse_parts(key, CREDENTIAL).is_some_and(|[url, ..]| url == issuer)
 }
 
+/// The first part of an entry's name, such as [`SESSION`].
+pub(super) fn kind(key: &str) -> &str {
+    key.split_once(':').map_or(key, |(kind, _)| kind)
+}
+
 /// The first three parts of an entry's name, if the entry is of this kind.
 pub(super) fn parse_parts(key: &str, kind: &str) -> Option<[String; 3]> {
     let mut parts = key.split(':');
@@ -136,6 +141,8 @@ pub(super) fn parse_parts(key: &str, kind: &str) -> Option<[String; 3]> {
 pub(super) const CREDENTIAL: &str = "credential";
 pub(super) const SESSION: &str = "session";
 pub(super) const HOST_LEASE: &str = "host-lease";
+pub(super) const BREAK_GLASS: &str = "break-glass";
+pub(super) const PROBE: &str = "trial";
 
 /// Slashes are not escaped, so that URLs and paths stay readable. The separator is a colon.
 const ESCAPED_CHARS: &AsciiSet = &NON_ALPHANUMERIC

@@ -5,16 +5,23 @@ use std::sync::Arc;
 
 use zeroize::Zeroizing;
 
-use super::encrypted::Encrypted;
+use super::encrypted::{CachedKey, Encrypted};
+use super::encryption_key::KeySource;
 use super::file::Files;
 use super::{Attributes, Backend, Secret, Store, StoreError};
 
 impl Store {
     /// Encrypted files, whose key is in a keychain. They can be deleted even while it is locked.
     pub fn with_keychain(state_dir: &Path, is_locked: bool) -> Self {
+        let files = Files::new(state_dir.join("sealed"));
         let encrypted = Encrypted {
-            key_backends: vec![Box::new(FakeKeychain { is_locked })],
-            ..Encrypted::new(state_dir, Files::new(state_dir.join("sealed")), |_| true)
+            name: files.name(),
+            backend: files,
+            keys: KeySource {
+                backends: vec![Box::new(FakeKeychain { is_locked })],
+                ..KeySource::in_home(state_dir)
+            },
+            cached_key: CachedKey::default(),
         };
         Self::with_backends(state_dir, Some(Arc::new(encrypted)), Vec::new())
     }

@@ -1,6 +1,6 @@
 //! A store of files that only their owner can read. With `store: file`, it holds all secrets
-//! unencrypted. With other settings, it holds the encryption key or the ciphertexts for
-//! `encrypted.rs` and, if the user agrees, the key of an emergency session.
+//! unencrypted. With other settings, it holds the encryption key or the ciphertexts and, if
+//! the user agrees, the key of an emergency session.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read as _, Write as _};

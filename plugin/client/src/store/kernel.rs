@@ -15,7 +15,7 @@ use super::{Attributes, Backend, SERVICE, Secret, StoreError};
 const NAME: &str = super::KERNEL;
 
 /// The user keyring (`@u`), which every process of this user shares.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct UserKeyring;
 
 impl Backend for UserKeyring {

@@ -7,7 +7,7 @@ use crate::os::memory_dir;
 
 /// The files in [`memory_dir`]. The directory is looked up on every call and created on the first
 /// write.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct InMemory;
 
 impl Backend for InMemory {

@@ -13,6 +13,7 @@ use keyring_core::{CredentialStore, Entry, Error};
 use zeroize::Zeroizing;
 
 use super::encrypted::{CachedKey, Encrypted};
+use super::encryption_key::KeySource;
 use super::file::Files;
 use super::timeout::Timeout;
 use super::{Attributes, Backend, Keyrings, SERVICE, Secret, StoreError};
@@ -54,12 +55,13 @@ pub(super) fn keyrings(
     let encrypted = Encrypted {
         name: NAME,
         backend: Files::new(dir.join("sealed")),
-        key_backends: vec![Box::new(Keyring::new(limit.max(PROMPT_TIMEOUT))?)],
+        keys: KeySource {
+            backends: vec![Box::new(Keyring::new(limit.max(PROMPT_TIMEOUT))?)],
+            // All home directories of a user share the key. On both systems, the temporary
+            // directory is per user.
+            lock_file: std::env::temp_dir().join("gatepass-session-key.lock"),
+        },
         cached_key: Arc::clone(&KEY),
-        // All home directories of a user share the key. On both systems, the temporary directory is
-        // per user.
-        lock_file: std::env::temp_dir().join("gatepass-session-key.lock"),
-        should_encrypt: |_| true,
     };
     Ok((Arc::new(encrypted), Vec::new()))
 }

@@ -1,10 +1,13 @@
 mod sessions;
+mod shared;
 
 use std::collections::HashMap;
 use std::sync::Barrier;
 use std::thread;
 
-use super::encrypted::{Encrypted, is_session};
+use super::encrypted::{CachedKey, Encrypted};
+use super::encryption_key::KeySource;
+use super::tagged::Tagged;
 use super::*;
 
 const CREDENTIAL: Entry<'_> = Entry::Credential {
@@ -108,7 +111,7 @@ impl FakeBackend {
 
 impl Backend for FakeBackend {
     fn name(&self) -> &'static str {
-        "memory"
+        KERNEL
     }
 
     fn get(&self, key: &str) -> Result<Option<Secret>, StoreError> {
@@ -216,58 +219,16 @@ fn finds_sessions_in_both_keyrings() {
     assert_eq!(secrets, [b"on the desktop".as_slice(), b"over SSH"]);
 }
 
-#[test]
-fn kernel_session_requires_key_from_its_home() {
-    let (kernel, home, other_home) = (
-        FakeBackend::default(),
-        tempfile::tempdir().unwrap(),
-        tempfile::tempdir().unwrap(),
-    );
-    let (alice, bob) = (
-        Encrypted::new(home.path(), kernel.clone(), is_session),
-        Encrypted::new(other_home.path(), kernel.clone(), is_session),
-    );
-    let name = |entry: Entry<'_>| entry.key(Path::new("/home/user"));
-    let get = |backend: &Encrypted<_>, name: &str| {
-        backend.get(name).unwrap().map(|secret| secret.to_vec())
-    };
-    let set = |backend: &Encrypted<_>, name: &str, secret: &[u8]| {
-        backend.set(name, secret, &Attributes::default()).unwrap()
-    };
-
-    set(&alice, &name(CREDENTIAL), b"c");
-    assert_eq!(kernel.stored_secrets(), [b"c"]);
-    assert!(!home.path().join("secrets").exists());
-    assert!(alice.delete(&name(CREDENTIAL)).unwrap());
-
-    set(&alice, &name(SESSION), b"refresh token");
-    assert_eq!(get(&alice, &name(SESSION)).unwrap(), b"refresh token");
-    assert_eq!(get(&bob, &name(SESSION)), None, "without a key");
-    let ciphertext = kernel.stored_secrets().remove(0);
-    assert!(!ciphertext.windows(7).any(|part| part == b"refresh"));
-    kernel
-        .set("session:other", &ciphertext, &Attributes::default())
-        .unwrap();
-    assert_eq!(get(&alice, "session:other"), None, "under another name");
-    set(&bob, &name(SESSION), b"bob's");
-    assert_eq!(get(&alice, &name(SESSION)), None, "with another key");
-    kernel
-        .set("session:other", b"junk", &Attributes::default())
-        .unwrap();
-    assert_eq!(get(&alice, "session:other"), None, "junk");
-    bob.key_backends[0]
-        .set("session-key", b"junk", &Attributes::default())
-        .unwrap();
-    let bob = Encrypted::new(other_home.path(), kernel.clone(), is_session);
-    set(&bob, &name(SESSION), b"after junk as a key");
-    assert_eq!(get(&bob, &name(SESSION)).unwrap(), b"after junk as a key");
-}
-
 /// The store of one process on macOS or Windows.
 fn with_key_in(keychain: &FakeBackend, files: &FakeBackend, home: &Path) -> Encrypted<FakeBackend> {
     Encrypted {
-        key_backends: vec![Box::new(keychain.clone())],
-        ..Encrypted::new(home, files.clone(), |_| true)
+        name: "keychain",
+        backend: files.clone(),
+        keys: KeySource {
+            backends: vec![Box::new(keychain.clone())],
+            ..KeySource::in_home(home)
+        },
+        cached_key: CachedKey::default(),
     }
 }
 
@@ -317,38 +278,38 @@ fn running_process_notices_replaced_key() {
 #[test]
 fn concurrent_first_saves_lose_no_secret() {
     let (kernel, home) = (FakeBackend::default(), tempfile::tempdir().unwrap());
-    assert_concurrent_saves_succeed(|| {
-        Encrypted::new(&home.path().join("missing"), kernel.clone(), is_session)
+    assert_concurrent_saves_succeed(|| Tagged {
+        backend: kernel.clone(),
+        keys: KeySource::in_home(&home.path().join("missing")),
     });
 }
 
 #[test]
 fn first_save_creates_lock_in_state_directory() {
     let home = tempfile::tempdir().unwrap();
-    let backend = Encrypted::new(
-        &home.path().join("missing"),
-        FakeBackend::default(),
-        is_session,
-    );
-    backend
-        .set("session:a", b"secret", &Attributes::default())
-        .unwrap();
-    assert!(backend.lock_file.exists());
+    let keys = KeySource::in_home(&home.path().join("missing"));
+
+    keys.get_or_create().unwrap();
+
+    assert!(keys.lock_file.exists());
 }
 
 #[test]
 #[cfg(target_os = "linux")]
 fn concurrent_first_saves_survive_read_only_home() {
     let (kernel, key_dir) = (FakeBackend::default(), tempfile::tempdir().unwrap());
-    assert_concurrent_saves_succeed(|| Encrypted {
-        // Use a temporary directory for the key, because the real in-memory store may already have
-        // one.
-        key_backends: vec![Box::new(file::Files::new(key_dir.path().join("keys")))],
-        ..Encrypted::new(Path::new("/proc/home"), kernel.clone(), is_session)
+    assert_concurrent_saves_succeed(|| Tagged {
+        backend: kernel.clone(),
+        keys: KeySource {
+            // Use a temporary directory for the key, because the real in-memory store may already
+            // have one.
+            backends: vec![Box::new(file::Files::new(key_dir.path().join("keys")))],
+            ..KeySource::in_home(Path::new("/proc/home"))
+        },
     });
 }
 
-fn assert_concurrent_saves_succeed(new_backend: impl Fn() -> Encrypted<FakeBackend> + Sync) {
+fn assert_concurrent_saves_succeed(new_backend: impl Fn() -> Tagged<FakeBackend> + Sync) {
     let names = ["session:a", "session:b", "session:c", "session:d"];
     let barrier = Barrier::new(names.len());
     thread::scope(|scope| {
@@ -370,7 +331,6 @@ fn assert_concurrent_saves_succeed(new_backend: impl Fn() -> Encrypted<FakeBacke
 fn reads_entries_of_first_release() {
     const STATE_DIR: &str = "/home/alice/.local/state/gatepass";
     let session = format!("session:https%3A//idp.example.com:gatepass:default:{STATE_DIR}");
-    let credential = format!("credential:https%3A//gatepass.example.com:default:{STATE_DIR}");
     // Encrypted with the key `[7; 32]`.
     let ciphertext = "79a19a156e7ab026198b7146dfe5d0454745667007fa8ca925000102030405060708090a0b";
     let ciphertext = data_encoding::HEXLOWER
@@ -384,9 +344,6 @@ fn reads_entries_of_first_release() {
     );
     let attributes = Attributes::default();
     volatile.set(&session, &ciphertext, &attributes).unwrap();
-    volatile
-        .set(&credential, b"a credential", &attributes)
-        .unwrap();
     desktop
         .set(&session, b"on the desktop", &attributes)
         .unwrap();
@@ -398,14 +355,13 @@ fn reads_entries_of_first_release() {
         ),
         (desktop, b"on the desktop"),
     ] {
-        let keyring = Encrypted::new(home.path(), volatile.clone(), is_session);
-        keyring.key_backends[0]
+        KeySource::in_home(home.path()).backends[0]
             .set("session-key", &[7; 32], &attributes)
             .unwrap();
         let store = Store::with_backends(
             Path::new(STATE_DIR),
             Some(Arc::new(desktop)),
-            vec![Arc::new(keyring)],
+            super::shared(home.path(), volatile.clone()).into(),
         );
 
         let session = Entry::Session {
@@ -414,12 +370,6 @@ fn reads_entries_of_first_release() {
             profile: "default",
         };
         assert_eq!(load(&store, &session).unwrap(), expected);
-
-        let credential = Entry::Credential {
-            issuer: "https://gatepass.example.com",
-            profile: "default",
-        };
-        assert_eq!(load(&store, &credential).unwrap(), b"a credential");
     }
 }
 
@@ -542,5 +492,5 @@ fn kernel_store_uses_memory_if_kernel_keyring_is_disabled() {
         .backends(&SESSION)
         .map(|(backend, _)| backend.name())
         .collect();
-    assert_eq!(names, [MEMORY]);
+    assert_eq!(names, [MEMORY; 2]);
 }
