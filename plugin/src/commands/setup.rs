@@ -114,8 +114,7 @@ fn show_entry(
     program: &str,
     files: &[YamlFile],
 ) {
-    let paths = files.iter().flat_map(YamlFile::paths_to_write);
-    let mut paths: Vec<_> = paths.map(|path| escape::path(&path)).collect();
+    let mut paths: Vec<_> = files.iter().map(|file| escape::path(&file.path)).collect();
     if paths.is_empty() {
         paths.push("none (already up to date)".into());
     }

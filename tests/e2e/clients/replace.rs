@@ -112,7 +112,6 @@ impl<'a> User<'a> {
             assert_contains(&messages, phrase);
         }
         assert_eq!(self.kubeconfig_text(), before);
-        assert!(!self.machine.dir.join("kubeconfig.before-gatepass").exists());
         messages
     }
 

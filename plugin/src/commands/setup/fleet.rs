@@ -32,7 +32,7 @@ use report::{Action, SetupReport};
 use super::commit::commit;
 use super::entries::server_settings;
 use super::kubeconfig::Kubeconfig;
-use super::yaml_file::{YamlFile, prepare_all};
+use super::yaml_file::prepare_all;
 use super::{SetupError, ca, confirm, credentials, exec_command, kubectl_version, kuberc, proxy};
 use crate::cli::{FleetArgs, OutputFormat, SetupArgs};
 use crate::output::print;
@@ -118,7 +118,7 @@ impl FleetSetup<'_> {
             self.system.ui.say(&format!("kubectl-gatepass: {warning}"));
         }
 
-        let paths: Vec<_> = files.iter().flat_map(YamlFile::paths_to_write).collect();
+        let paths: Vec<_> = files.iter().map(|file| file.path.clone()).collect();
         let mut report = SetupReport {
             source: source.as_str(),
             dry_run: command.dry_run,

@@ -470,7 +470,7 @@ async fn preserves_existing_kubeconfig() {
     machine.setup(&command).await.unwrap();
     assert_eq!(mode(&machine.kubeconfig), 0o600);
     fs::remove_file(&machine.kubeconfig).unwrap();
-    let before = machine.write("real", &kubelogin_config());
+    machine.write("real", &kubelogin_config());
     let link_target = machine.dir.path().join("real");
     fs::set_permissions(&link_target, fs::Permissions::from_mode(0o640)).unwrap();
     symlink(&link_target, &machine.kubeconfig).unwrap();
@@ -487,13 +487,7 @@ async fn preserves_existing_kubeconfig() {
         assert_eq!(added_entry["name"], name, "the name prod is taken");
     }
     assert_eq!(after, kubelogin_config());
-    assert_eq!(machine.read_text("config.before-gatepass"), before);
-    assert_eq!(
-        machine.file_count(),
-        3,
-        "no backup is beside the link's target"
-    );
-    assert!(machine.home.ui.output().contains("config.before-gatepass"));
+    assert_eq!(machine.file_count(), 2, "no copy of the old file is kept");
     assert!(
         fs::symlink_metadata(&machine.kubeconfig)
             .unwrap()
@@ -507,32 +501,38 @@ async fn preserves_existing_kubeconfig() {
     };
     machine.setup(&switch).await.unwrap();
     assert_eq!(machine.read("real")["current-context"], "prod-gatepass");
-    assert_eq!(
-        machine.read_text("config.before-gatepass"),
-        before,
-        "the first backup is kept"
-    );
 }
 
-#[cfg(unix)]
 #[tokio::test]
-async fn backup_stays_out_of_linked_kube_directory() {
-    let (issuer, command) = issuer_and_args(1, |_| {});
-    let mut machine = Machine::new(&issuer);
-    let dotfiles = machine.dir.path().join("dotfiles");
-    fs::create_dir(&dotfiles).unwrap();
-    std::os::unix::fs::symlink(&dotfiles, machine.dir.path().join(".kube")).unwrap();
-    machine.kubeconfig = machine
-        .dir
-        .path()
-        .join(".kube/config")
-        .to_str()
-        .unwrap()
-        .into();
-    let before = machine.write(".kube/config", &kubelogin_config());
+async fn moves_each_comment_line_to_the_top_once() {
+    let (issuer, command) = issuer_and_args(2, |_| {});
+    let machine = Machine::new(&issuer);
+    let lines = [
+        "# Ask before you edit this.",
+        "users:",
+        "- name: script",
+        "  user:",
+        "    # token: spare",
+        "    exec:",
+        "      args:",
+        "      - |",
+        r#"        # part of the "script" \ here"#,
+        "        true",
+    ];
+    fs::write(&machine.kubeconfig, lines.join("\r\n")).unwrap();
+    let user = machine.read("config")["users"][0].clone();
+
     machine.setup(&command).await.unwrap();
-    assert_eq!(fs::read_dir(&dotfiles).unwrap().count(), 1);
-    assert_eq!(machine.read_text(".kube.config.before-gatepass"), before);
+    let edited = machine.read_text("config") + "\n  # Added later.\n";
+    let edited = edited.replace("current-context:", "previous-context:");
+    fs::write(&machine.kubeconfig, edited).unwrap();
+    machine.setup(&command).await.unwrap();
+
+    let text = machine.read_text("config");
+    let comments = "# Ask before you edit this.\n# token: spare\n# Added later.\n";
+    assert!(text.starts_with(comments), "{text}");
+    assert_eq!(text.matches('#').count(), 4, "{text}");
+    assert_eq!(machine.read("config")["users"][0], user);
 }
 
 #[tokio::test]

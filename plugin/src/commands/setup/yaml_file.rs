@@ -2,7 +2,6 @@
 
 use std::fs::{self, File};
 use std::io::{self, Seek as _, Write as _};
-use std::iter::once;
 use std::path::{Path, PathBuf, absolute};
 
 use gatepass_client::os::files::rename;
@@ -12,7 +11,8 @@ use tempfile::NamedTempFile;
 
 use super::SetupError;
 
-/// A YAML file. Writing it drops comments, as `kubectl config` does.
+/// A YAML file. Writing it moves its comment lines to the top, and drops the comments that follow a
+/// value. No copy of the old file is kept, because it would have the credentials of other clusters.
 pub(super) struct YamlFile {
     pub(super) path: PathBuf,
     /// Never empty. kubectl reads only the first document of a kubeconfig.
@@ -50,29 +50,7 @@ impl YamlFile {
         self.documents != self.original_documents
     }
 
-    /// The paths that [`Self::prepare`] and [`Prepared::write`] create or change.
-    pub(super) fn paths_to_write(&self) -> impl Iterator<Item = PathBuf> {
-        once(self.path.clone()).chain(self.new_backup())
-    }
-
-    /// The path of the backup, unless none is needed. The first backup is kept, because later
-    /// versions of the file have lost their comments.
-    ///
-    /// The backup has other clusters' keys, and a link often leads into a dotfiles repository, so
-    /// the backup stays beside the link.
-    fn new_backup(&self) -> Option<PathBuf> {
-        let dir = self.path.parent()?;
-        let backup = if dir.ends_with(".kube") && dir.is_symlink() {
-            dir.with_added_extension(self.path.file_name()?)
-        } else {
-            self.path.clone()
-        };
-        Some(backup.with_added_extension("before-gatepass"))
-            .filter(|backup| self.exists() && !backup.exists())
-    }
-
-    /// Prepares the new content and the backup, so that most failures occur before the file itself
-    /// is modified. There is no backup if its directory is not writable.
+    /// Prepares the new content, so that most failures occur before the file itself is modified.
     pub(super) fn prepare(&self) -> Result<Prepared, SetupError> {
         let prepared = self.stage_replacement();
         prepared.map_err(|source| SetupError::File {
@@ -84,16 +62,10 @@ impl YamlFile {
     fn stage_replacement(&self) -> io::Result<Prepared> {
         // If the path is a link, write the file that it points to, and keep the link.
         let path = fs::canonicalize(&self.path).unwrap_or_else(|_| self.path.clone());
-        let text = document::to_yaml(&self.documents)?;
+        let text = self.comment_lines() + &document::to_yaml(&self.documents)?;
 
         let dir = path.parent().ok_or(io::ErrorKind::NotFound)?;
         fs::create_dir_all(dir)?;
-        if let Some(backup) = self.new_backup()
-            && let Err(error) = fs::copy(&path, backup)
-            && !is_not_replaceable(&error)
-        {
-            return Err(error);
-        }
 
         let write_temp_file = || {
             let mut file = NamedTempFile::new_in(dir)?;
@@ -126,6 +98,33 @@ impl YamlFile {
             text,
             file,
         })
+    }
+
+    /// The original's comment lines. A line of a script in a block scalar only looks like one.
+    fn comment_lines(&self) -> String {
+        /// kubectl's parser ends a comment at each of these.
+        const LINE_BREAKS: [char; 5] = ['\n', '\r', '\u{85}', '\u{2028}', '\u{2029}'];
+
+        let is_in_value = |line: &str| {
+            let mut documents = self.original_documents.iter();
+            documents.any(|document| contains_text(document, line))
+        };
+
+        let text = self.original_text.as_deref().unwrap_or_default();
+        text.split(LINE_BREAKS)
+            .map(str::trim)
+            .filter(|line| line.starts_with('#') && !is_in_value(line))
+            .flat_map(|line| [line, "\n"])
+            .collect()
+    }
+}
+
+fn contains_text(value: &Value, text: &str) -> bool {
+    match value {
+        Value::String(string) => string.contains(text),
+        Value::Array(items) => items.iter().any(|item| contains_text(item, text)),
+        Value::Object(members) => members.values().any(|member| contains_text(member, text)),
+        Value::Null | Value::Bool(_) | Value::Number(_) => false,
     }
 }
 

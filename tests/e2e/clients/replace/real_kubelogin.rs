@@ -1,6 +1,5 @@
 //! `setup --replace` with int128/kubelogin, at an API server with OIDC flags.
 
-use std::fs;
 use std::os::unix::fs::symlink;
 
 use harness::break_glass::quorum::YES;
@@ -81,10 +80,16 @@ fn moves_a_user_from_kubelogin() {
     );
 
     // The shared API server has no OIDC flags, as after the guide's last step.
-    let old_kubeconfig = kubelogin_config(DIRS.shared_cluster(), &arguments).to_string();
-    let backup = alice.machine.dir.join("home/.kube/config.before-gatepass");
-    fs::write(backup, old_kubeconfig).expect("kubelogin has created the directory");
-    let old_way = Example::find(GUIDE, "before-gatepass");
+    let closed = DIRS.shared_cluster();
+    alice.config(&[
+        "set-cluster",
+        "api",
+        &format!("--server={}", closed.url),
+        &format!("--certificate-authority={}", closed.ca_file().display()),
+    ]);
+    let old_way = Example::find(GUIDE, "OLD-CLUSTER")
+        .replace("OLD-CLUSTER", "api")
+        .replace("OLD-USER", "oidc");
     old_way.assert_output(&run_in_terminal(&alice, &format!("! {}", old_way.command)));
 
     // Only the printed commands delete kubelogin's entries and tokens.

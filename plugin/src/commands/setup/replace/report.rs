@@ -24,8 +24,8 @@ pub(super) fn plan<'a>(
     let table = format_table(["CONTEXT", "OLD SERVER", "NEW SERVER"], rows, screen);
 
     let mut text = format!("contexts to switch to Gatepass\n{table}files to write");
-    for path in files.flat_map(YamlFile::paths_to_write) {
-        text += &format!("\n  {}", escape::path(&path));
+    for file in files {
+        text += &format!("\n  {}", escape::path(&file.path));
     }
     text
 }
