@@ -75,13 +75,13 @@ Each holder sends you a public key, which is used to encrypt their share file:
   age1yubikey1…        the key of an age plugin, which must be in PATH
   passphrase           a last resort: the holder types one on this machine
 
-  kubectl gatepass break-glass init --threshold 2 --algorithm ecdsa-p384 \\
+  kubectl gatepass break-glass init --threshold 2 \\
     --holder alice=age1… --holder bob=bob.pub --holder carol=age1…
 
 If kubectl's current context uses the gateway, emergency access also goes
 through the gateway, and the API server needs no configuration change.
 With --fleet, one kit serves many gateways. For a kit that an API server trusts,
-omit --algorithm.
+select a context that points to the API server itself.
 
 An attacker could send you a key in a holder's name, so verify each key in a
 call. All shares are briefly in memory, so consider running this command on a
@@ -175,8 +175,8 @@ pub struct InitArgs {
     #[arg(long, value_name = "M")]
     pub threshold: u16,
     /// How the holders sign: ecdsa-p384 takes one round and works only at gateways; ed25519 also
-    /// works at API servers [default: ed25519; with --rotate at a gateway, that of the previous
-    /// kit]
+    /// works at API servers [default: ed25519 for an API server; otherwise ecdsa-p384 or, with
+    /// --rotate, that of the previous kit]
     #[arg(long, value_name = "NAME", value_parser = algorithm_parser())]
     pub algorithm: Option<KitAlgorithm>,
     /// Create a kit with this display name for a fleet; each gateway opts in to it, and each

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use gatepass_break_glass::kit::KitAlgorithm;
+use gatepass_break_glass::kit::{Kit, KitAlgorithm};
 use harness::break_glass::participant::{KeyKind, Participant};
 use harness::break_glass::quorum::{OPEN_ARGS, Quorum, YES, emergency_sessions, path_arg};
 use harness::issuer::findings::{credential_id, findings_for};
@@ -174,11 +174,25 @@ fn offline_creator(name: &'static str) -> Participant {
 fn init(creator: &Participant, flags: &str) -> KitAlgorithm {
     let dir = tempfile::tempdir().expect("a directory");
     let holders = ["alice", "bob"].map(|name| Participant::new(dir.path(), name, KeyKind::X25519));
-    let quorum = Quorum::create(creator, holders.into(), &Vec::from_iter(flags.split(' ')));
+    let (file, _) = Quorum::init(creator, &holders, &Vec::from_iter(flags.split(' ')));
 
-    let algorithm = quorum.kit().algorithm();
-    fs::remove_file(quorum.file).expect("`init` wrote the file");
-    algorithm
+    let text = fs::read_to_string(&file).expect("`init` wrote the file");
+    fs::remove_file(file).expect("the directory is writable");
+    Kit::parse(&text).expect("the kit is valid").algorithm()
+}
+
+#[test]
+fn first_kit_is_p384_unless_it_is_for_an_api_server() {
+    let creator = offline_creator("default");
+
+    for (flags, expected) in [
+        (format!("{GATEWAY} {ISSUER}"), KitAlgorithm::EcdsaP384),
+        ("--fleet=acme".into(), KitAlgorithm::EcdsaP384),
+        (API_SERVER.into(), KitAlgorithm::Ed25519),
+        (format!("{API_SERVER} {ISSUER}"), KitAlgorithm::Ed25519),
+    ] {
+        assert_eq!(init(&creator, &flags), expected, "{flags}");
+    }
 }
 
 #[test]
@@ -186,7 +200,10 @@ fn replacement_keeps_the_algorithm_unless_it_is_for_an_api_server() {
     let creator = offline_creator("rotation");
 
     for (flags, expected) in [
-        (format!("{GATEWAY} {ISSUER}"), KitAlgorithm::Ed25519),
+        (
+            format!("{GATEWAY} {ISSUER} --algorithm=ed25519"),
+            KitAlgorithm::Ed25519,
+        ),
         (
             format!("{GATEWAY} {ISSUER} --rotate"),
             KitAlgorithm::Ed25519,

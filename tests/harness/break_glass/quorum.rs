@@ -71,9 +71,9 @@ impl Quorum {
     }
 
     /// Creates the kit at the terminal of `creator`. `args` can select a cluster other than the one
-    /// in the creator's kubeconfig.
+    /// in the creator's kubeconfig, and another algorithm than Ed25519.
     pub fn create(creator: &Participant, participants: Vec<Participant>, args: &[&str]) -> Self {
-        let (file, output) = Self::init(creator, &participants, args);
+        let (file, output) = Self::init(creator, &participants, &with_algorithm(args));
         Self {
             participants,
             file,
@@ -88,7 +88,7 @@ impl Quorum {
         args: &[&str],
     ) -> Self {
         participants.insert(0, creator);
-        let (file, output) = Self::init(&participants[0], &participants, args);
+        let (file, output) = Self::init(&participants[0], &participants, &with_algorithm(args));
         Self {
             participants,
             file,
@@ -96,8 +96,9 @@ impl Quorum {
         }
     }
 
-    /// Runs `init` and distributes its files. Returns the kit's file and the output.
-    fn init(
+    /// Runs `init` with exactly these flags, and distributes its files. Returns the kit's file and
+    /// the output.
+    pub fn init(
         creator: &Participant,
         participants: &[Participant],
         args: &[&str],
@@ -196,6 +197,14 @@ impl Quorum {
         let response = approver.next_message();
         (approver, response)
     }
+}
+
+/// Selects Ed25519 unless `args` name an algorithm. With the plugin's default, no test of a gateway
+/// would cover that kind of kit.
+fn with_algorithm<'a>(args: &[&'a str]) -> Vec<&'a str> {
+    let has_algorithm = args.iter().any(|arg| arg.starts_with("--algorithm"));
+    let algorithm = (!has_algorithm).then_some("--algorithm=ed25519");
+    args.iter().copied().chain(algorithm).collect()
 }
 
 /// The error of an `open` that has started its session, when no route gives access.

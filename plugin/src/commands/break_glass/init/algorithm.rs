@@ -14,8 +14,8 @@ pub(super) const ED25519_NOTE: &str = "This creates an Ed25519 kit. If only gate
     kit, prefer --algorithm ecdsa-p384: remote holders then respond once, and no single key gives \
     access.\n";
 
-/// The default is Ed25519, because a 0.4.0 issuer does not start with another kit. A replacement
-/// keeps the algorithm of the previous kit, unless it is for an API server.
+/// The default is P-384, except for an API server, which accepts only Ed25519. A replacement for a
+/// gateway keeps the algorithm of the previous kit, because an API server may trust that kit too.
 pub(super) fn choose(
     args: &InitArgs,
     spec: &KitSpec,
@@ -46,9 +46,10 @@ pub(super) fn choose(
                     kit.algorithm(),
                 )
             });
-            Ok(replaced.map_or(KitAlgorithm::Ed25519, Kit::algorithm))
+            Ok(replaced.map_or(KitAlgorithm::EcdsaP384, Kit::algorithm))
         }
-        (None, _) => Ok(KitAlgorithm::Ed25519),
+        (None, None) => Ok(KitAlgorithm::EcdsaP384),
+        (None, Some(_)) => Ok(KitAlgorithm::Ed25519),
     }
 }
 
