@@ -4,7 +4,7 @@
 use std::sync::OnceLock;
 
 use gatepass_api::Code;
-use harness::client::machine::{CommandOutput, Machine};
+use harness::client::machine::{CommandOutput, Machine, kubeconfig};
 use harness::idp::ci_platform::{CiPlatform, REQUEST_TOKEN};
 use harness::issuer::exchange::{IssuerResponse, ManualLogin, Request};
 use harness::issuer::{Issuer, IssuerSetup};
@@ -229,11 +229,25 @@ fn documented_github_job_works() {
     let fixture = fixture();
     fixture.github.set_job_claims(&github_claims());
     let workflow = parse_yaml(&documented_yaml("runs-on"));
-    let script = workflow["jobs"]["deploy"]["steps"][0]["run"].as_str();
+    let steps = &workflow["jobs"]["deploy"]["steps"];
+    let script = steps[1]["run"].as_str();
     let script = fixture.adapt_script(script.expect("a script"));
     assert_eq!(workflow["permissions"]["id-token"], "write");
-    let runner = fixture.runner("github-job");
+    let mut runner = fixture.runner("github-job");
     let variables = fixture.github.variables();
+
+    // The first step gives the later ones a kubeconfig in the job's temporary directory.
+    let temp_dir = runner.dir.join("temp").display().to_string();
+    let first_step = steps[0]["run"].as_str().expect("a script");
+    let files = [
+        ("RUNNER_TEMP", temp_dir.clone()),
+        ("GITHUB_ENV", "env".into()),
+    ];
+    let exported = run(&runner, &format!("{first_step}\ncat env"), &files).expect_ok();
+    let (name, value) = exported.stdout.trim().split_once('=').expect("a variable");
+    assert_eq!(name, "KUBECONFIG");
+    assert!(value.starts_with(&temp_dir), "{value}");
+    runner.set_env(name, value);
 
     // Without `permissions`, GitHub sets no variables.
     run(&runner, &script, &[]).expect_refused(&["this job has no ID token", "id-token: write"]);
@@ -285,7 +299,15 @@ fn documented_gitlab_job_works_with_unbound_token() {
         .expect("the job declares an ID token");
     assert_eq!(token["aud"], EXAMPLE_URL);
     let token = fixture.gitlab.token(&fixture.issuer.url, &gitlab_claims());
-    let output = run(&fixture.runner("gitlab-job"), &script, &[(name, token)]).expect_ok();
+
+    // An earlier job on this runner has left its own cluster as the current context.
+    let runner = fixture.runner("gitlab-job");
+    let earlier = kubeconfig(vec![json!({"name": "staging", "cluster": {}})]);
+    runner.write_kubeconfig(&earlier);
+
+    let temp_dir = runner.dir.display().to_string();
+    let output = run(&runner, &script, &[(name, token), ("TMPDIR", temp_dir)]).expect_ok();
+    assert_eq!(runner.read_kubeconfig(), earlier);
     assert!(
         output.stdout.contains("gitlab:example/shop"),
         "{}",
