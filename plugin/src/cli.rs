@@ -103,7 +103,8 @@ pub enum Command {
     /// Log out and revoke your session
     ///
     /// Revokes the session at the issuers and its refresh token at the identity provider, then
-    /// deletes the session and its credentials from this machine.
+    /// deletes the session and its credentials from this machine. Without arguments, this is the
+    /// session of the current context or, if that has none, of the default profile.
     Logout {
         #[command(flatten)]
         args: LogoutArgs,

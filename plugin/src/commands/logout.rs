@@ -24,7 +24,9 @@ use gatepass_client::text::escape::Escaped;
 use gatepass_terminal::Screen;
 use gatepass_terminal::wait::wait_for;
 pub use selection::Scope;
-use selection::{choose_sessions, fallback_session, recorded_sessions, sessions_used_at};
+use selection::{
+    choose_sessions, context_session, fallback_session, recorded_sessions, sessions_used_at,
+};
 use summary::{Summary, TokenOutcome};
 
 use crate::command_line::repeat_kubeconfig;
@@ -93,7 +95,6 @@ async fn end_sessions(
 
     let forgotten = settings.issuer.as_ref().filter(|_| scope == Scope::Forget);
     let mut failures = LogoutError::default();
-    let mut selected_sessions = choose_sessions(scope, settings, &issuers)?;
 
     // The trusted issuers file lacks an issuer that was replaced, and a login on a full disk. If
     // the keyring cannot be listed, any session in that file may still be stored.
@@ -106,6 +107,15 @@ async fn end_sessions(
         }
         recorded_sessions(&issuers).collect()
     });
+
+    // A session that is only recorded may have been lost at a reboot, and must not displace one
+    // that exists.
+    let current = context_session(contexts, &issuers)
+        .filter(|name| scope == Scope::Unspecified && stored.contains(name));
+    let mut selected_sessions = match current {
+        Some(name) => [name].into(),
+        None => choose_sessions(scope, settings, &issuers)?,
+    };
     if scope == Scope::All {
         selected_sessions.extend(stored);
     } else if let Some(url) = forgotten {
@@ -113,8 +123,7 @@ async fn end_sessions(
             selected_sessions.extend(sessions_used_at(&trusted, stored, &store, clock.now()));
         }
     } else if stored.iter().all(|name| !selected_sessions.contains(name)) {
-        let fallback = fallback_session(scope, contexts, settings, &issuers, stored);
-        selected_sessions.extend(fallback);
+        selected_sessions.extend(fallback_session(settings, stored));
     }
 
     let is_list_complete = failures.messages.is_empty() && store.check_keyring_started().is_ok();

@@ -147,7 +147,7 @@ fn logout_does_not_guess_the_profile_of_a_script() {
 }
 
 #[test]
-fn logout_names_the_session_that_remains() {
+fn logout_ends_the_current_contexts_session_and_names_the_other() {
     let world = World::behind_gateway(&DIRS, "remaining");
     let alice = world.machine_via_gateway("alice");
     alice.whoami();
@@ -155,14 +155,20 @@ fn logout_names_the_session_that_remains() {
     entry["cluster"]["extensions"][0]["extension"]["profile"] = "work".into();
     alice.write_kubeconfig(&kubeconfig(vec![entry]));
     alice.gatepass(&["login", "--context=work"]).expect_ok();
-    let leaves_a_session = |args: &[&str]| {
-        let logout = alice.gatepass(args).expect_ok();
-        logout.stderr.contains("you still have a session")
-    };
+    let logout = || alice.gatepass(&["logout"]).expect_ok().stderr;
 
-    assert!(leaves_a_session(&["logout"]));
-    assert!(leaves_a_session(&["logout", "--profile=default"]));
-    assert!(!leaves_a_session(&["logout"]));
+    let first = logout();
+    let (ended, remaining) = first.split_once("you still have a session").expect(&first);
+    assert!(ended.contains("(profile work)"), "{first}");
+    assert!(remaining.contains("(profile default)"), "{first}");
+    alice
+        .kubectl_without_terminal(&["auth", "whoami"])
+        .expect_refused(&["a login is needed"]);
+
+    // The context's session is now only recorded, so the default profile's is next.
+    let second = logout();
+    assert!(second.contains("(profile default)"), "{second}");
+    assert!(!second.contains("you still have a session"), "{second}");
 }
 
 #[test]

@@ -106,25 +106,23 @@ pub(super) fn sessions_used_at(
         .collect()
 }
 
-/// The `stored` session to end if [`choose_sessions`] found none: that of the current context, or
-/// else the profile's only one.
-pub(super) fn fallback_session(
-    scope: Scope,
+/// The session that the selected context uses, whether or not it is stored.
+pub(super) fn context_session(
     contexts: &Contexts,
-    settings: &Settings,
     issuers: &[TrustedIssuer],
+) -> Option<SessionName> {
+    let target = contexts.selected()?;
+    let trusted = issuers
+        .iter()
+        .find(|trusted| target.has_issuer(&trusted.url))?;
+    Some(session_name(trusted, &target.settings.profile))
+}
+
+/// The `stored` session to end if [`choose_sessions`] found none: the profile's only one.
+pub(super) fn fallback_session(
+    settings: &Settings,
     mut stored: Vec<SessionName>,
 ) -> Option<SessionName> {
-    let current = contexts.selected().and_then(|target| {
-        let trusted = issuers
-            .iter()
-            .find(|trusted| target.has_issuer(&trusted.url))?;
-        Some(session_name(trusted, &target.settings.profile))
-    });
-    if scope == Scope::Unspecified && current.as_ref().is_some_and(|name| stored.contains(name)) {
-        return current;
-    }
-
     stored.retain(|name| name.profile == settings.profile);
     if settings.issuer.is_some() || stored.len() > 1 {
         return None;
