@@ -64,7 +64,7 @@ pub fn run_task<T>(
     connection: &ConnectionArgs,
     task: impl ContextTask<T>,
 ) -> Result<Results<T>, Error> {
-    ancestor::refuse_descendant()?;
+    ancestor::refuse_under_lend(system.env)?;
 
     let settings = system.read_settings(&TargetOptions::default())?;
     logging::start(settings.log_level());

@@ -170,7 +170,7 @@ fn run(command: Command, env: &Environment, out: &mut impl Write) -> Result<(), 
         Command::Approve(args) => {
             let system = &system(env)?;
             let source = sudo::approval_context(&args, system)?;
-            let approve = async |at: &Gateway<'_>| sudo::approve(&args.id, at).await;
+            let approve = async |at: &Gateway<'_>| sudo::approve(&args.id, at, env).await;
             Gateway::run_command(&source, BrowserPolicy::Always, system, approve)
         }
         Command::Requests(args) if args.selection.is_set() => {

@@ -1,5 +1,6 @@
 //! Scoped credentials from `lend` and `sudo`.
 
+mod environment;
 mod lend;
 mod nested_lend;
 mod notifications;

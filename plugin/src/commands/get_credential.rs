@@ -141,7 +141,7 @@ fn run_steps(
 
 fn read_invocation(command: &GetCredentialArgs, caller: &Caller<'_>) -> Result<Invocation, Error> {
     let system = caller.system;
-    ancestor::refuse_descendant_fast(&system.paths)?;
+    ancestor::refuse_under_lend_fast(&system.paths, system.env)?;
 
     let info = match caller.exec_info {
         Some(json) => ExecInfo::parse(json)?,

@@ -8,7 +8,7 @@ use gatepass_api::{CertificateResponse, Delegation};
 use gatepass_client::auth::exchange::Scope;
 use gatepass_client::auth::streams::needs_user;
 use gatepass_client::config::settings::Environment;
-use gatepass_client::error::{CommandError, Error, with_hint};
+use gatepass_client::error::{CommandError, Error};
 use gatepass_client::keys::CredentialKey;
 use gatepass_client::os::clock::sleep;
 use gatepass_client::os::platform::Signals;
@@ -57,6 +57,31 @@ impl CommandError for WorkloadIdentity {
     }
 }
 
+/// A delegation cannot impersonate, so it could give more than the context has.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the context {} impersonates {}, but lend can delegate only your own permissions, which may be \
+     wider",
+    Escaped(.context),
+    Escaped(.identity)
+)]
+struct ImpersonatingContext {
+    context: String,
+    identity: String,
+}
+
+impl CommandError for ImpersonatingContext {
+    fn hint(&self) -> Option<String> {
+        let hint = "use --context to select a context that does not impersonate, and --namespace \
+                    to limit the program";
+        Some(hint.into())
+    }
+
+    fn is_usage_error(&self) -> bool {
+        true
+    }
+}
+
 /// An active delegation and the state needed to renew it.
 struct ActiveDelegation<'a> {
     gateway: &'a Gateway<'a>,
@@ -83,6 +108,7 @@ pub async fn lend(
     if let Some(source) = gateway.workload {
         return Err(WorkloadIdentity(source.origin()).into());
     }
+    refuse_impersonation(gateway.source)?;
 
     let program = match command.program.split_first() {
         Some((program, arguments)) => Some(Program::find(program, arguments, env)?),
@@ -91,12 +117,6 @@ pub async fn lend(
     let recipient = program.as_ref().map_or("a folder".into(), Program::name);
 
     let ctx = &gateway.context;
-    if let Some(warning) = impersonation_warning(gateway.source) {
-        let has_all_namespaces = command.delegation.namespace.is_empty();
-        let hint = has_all_namespaces.then(|| "limit the program with --namespace".into());
-        ctx.say(&with_hint(warning, hint));
-    }
-
     let outer = OuterLend::find(ctx.paths)?;
     let mut limits = Limits {
         context: gateway.source.name.clone(),
@@ -162,18 +182,17 @@ pub async fn lend(
     outcome
 }
 
-/// A delegation cannot impersonate. This is no error, because a context may also impersonate to
-/// gain permissions, and then its delegation merely has fewer.
-fn impersonation_warning(context: &Context) -> Option<String> {
+fn refuse_impersonation(context: &Context) -> Result<(), ImpersonatingContext> {
     let user = &context.user;
-    let identity = user.as_user.as_ref().or(user.as_groups.first())?;
+    let mut identities = user.as_user.iter().chain(&user.as_groups);
 
-    Some(format!(
-        "WARNING: the context {} impersonates {}, but lend ignores that. The program reads with \
-         your own permissions, which may be wider",
-        Escaped(&context.name),
-        Escaped(identity)
-    ))
+    match identities.find(|identity| !identity.is_empty()) {
+        Some(identity) => Err(ImpersonatingContext {
+            context: context.name.clone(),
+            identity: identity.clone(),
+        }),
+        None => Ok(()),
+    }
 }
 
 impl ActiveDelegation<'_> {

@@ -32,7 +32,7 @@ const DEFAULT_ASKPASS: &str = "/usr/bin/ssh-askpass";
 
 /// Runs ssh with the user's arguments and propagates its exit code.
 pub fn ssh(command: &SshArgs, contexts: &Contexts, system: &System<'_>) -> Result<(), Error> {
-    ancestor::refuse_descendant()?;
+    ancestor::refuse_under_lend(system.env)?;
     let ui = Terminal {
         interactive: io::stdin().is_terminal(),
         ..Terminal::INTERACTIVE

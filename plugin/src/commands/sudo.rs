@@ -46,7 +46,7 @@ pub async fn sudo(
     gateway: &Gateway<'_>,
     env: &Environment,
 ) -> Result<(), Error> {
-    ancestor::refuse_descendant()?;
+    ancestor::refuse_under_lend(env)?;
     let program = match command.program.split_first() {
         Some((program, arguments)) => Program::find(program, arguments, env)?,
         None => Program::shell(env)?,

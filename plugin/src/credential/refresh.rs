@@ -39,7 +39,7 @@ async fn trust_and_renew<'a>(
     ctx: &AuthContext<'a>,
     fallback: Option<Credential>,
 ) -> Result<Refreshed<'a>, Error> {
-    // The earlier `refuse_descendant_fast` misses a parent `lend` process if `XDG_STATE_HOME` was
+    // The earlier `refuse_under_lend_fast` misses a parent `lend` process if `XDG_STATE_HOME` was
     // not inherited, so run the full check.
     ancestor::refuse_descendant()?;
     if let Some(credential) = without_session(ctx, fallback.as_ref()).await? {

@@ -16,8 +16,10 @@ use gatepass_client::text::escape::Escaped;
 use gatepass_terminal::{Screen, wait};
 use tokio::process::Command;
 
-use super::credential_dir::{CredentialDir, KubeconfigSpec};
+use super::ancestor::LEND_DIR_VARIABLE;
+use super::credential_dir::{AccessKind, CredentialDir, KubeconfigSpec};
 use super::gateway::Gateway;
+use super::shell;
 use super::terraform::Redirect;
 
 /// The extensions in Windows' default `PATHEXT` that [`Command`] can start, in that order.
@@ -106,15 +108,17 @@ impl<'a> Program<'a> {
             spec,
             issuer: ctx.issuer.as_str(),
             profile: &ctx.settings.profile,
-            state_dir: ctx.paths.state_dir(),
         };
-        let terraform_variables = terraform.prepare(self.env, |message| ctx.say(message))?;
+        let mut variables = terraform.prepare(self.env, |message| ctx.say(message))?;
+        variables.push(("KUBECONFIG", credential_dir.kubeconfig().into()));
+        if spec.kind == AccessKind::Delegation {
+            variables.push((LEND_DIR_VARIABLE, credential_dir.path().into()));
+        }
 
         let mut command = Command::new(&self.executable);
-        command
-            .args(self.arguments)
-            .env("KUBECONFIG", credential_dir.kubeconfig())
-            .envs(terraform_variables);
+        let name = self.path.file_name().unwrap_or_default();
+        shell::restore_after_startup(&mut command, name, &variables, credential_dir, self.env)?;
+        command.args(self.arguments).envs(variables);
         let mut child = command.spawn().map_err(ProgramError::from)?;
 
         // The program owns the terminal now.

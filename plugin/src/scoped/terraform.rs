@@ -1,30 +1,33 @@
 //! Terraform's Kubernetes and Helm providers ignore `KUBECONFIG`, and have variables of their own.
-//! Those are changed only if that cannot move Terraform to another cluster.
+//! Those get the scoped access only if that cannot move Terraform to another cluster. Under `lend`,
+//! they never name the user's own files, whose other contexts may allow writes.
 //!
 //! A provider merges its own settings over the kubeconfig, and would send a static token from that
 //! file to its own `host`. Terraform therefore gets a [`kubeconfig`] whose user runs this plugin,
 //! and [`credential`] decides which requests get the scoped credential.
 
 mod credential;
-mod fallback;
 mod kubeconfig;
 
 use std::env::{join_paths, split_paths};
 use std::ffi::OsString;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::iter::once;
+use std::path::PathBuf;
 
 pub use credential::scoped_credential;
 use gatepass_client::config::settings::Environment;
 use gatepass_client::text::document::expand_tilde;
 use gatepass_client::text::escape::Escaped;
 use gatepass_client::text::server::same_url;
+use serde_json::Value;
 
 use super::credential_dir::{AccessKind, CredentialDir, CredentialDirError, KubeconfigSpec};
 use crate::kubernetes::kubeconfig::{Config, Context, KubeconfigError};
 
 const PATH_VARIABLE: &str = "KUBE_CONFIG_PATH";
 const LIST_VARIABLE: &str = "KUBE_CONFIG_PATHS";
+const CONTEXT_VARIABLE: &str = "KUBE_CTX";
 /// The variables that replace a part of the context.
 const OVERRIDES: [&str; 3] = ["KUBE_HOST", "KUBE_CTX_CLUSTER", "KUBE_CTX_AUTH_INFO"];
 
@@ -63,7 +66,6 @@ pub(super) struct Redirect<'a> {
     pub(super) spec: &'a KubeconfigSpec<'a>,
     pub(super) issuer: &'a str,
     pub(super) profile: &'a str,
-    pub(super) state_dir: &'a Path,
 }
 
 impl Redirect<'_> {
@@ -78,57 +80,66 @@ impl Redirect<'_> {
         let is_delegated = self.spec.kind == AccessKind::Delegation;
         let mut variables = vec![(DELEGATED_VARIABLE, is_delegated.to_string().into())];
 
-        for name in [PATH_VARIABLE, LIST_VARIABLE] {
+        for (name, file) in [(PATH_VARIABLE, PATH_FILE), (LIST_VARIABLE, LIST_FILE)] {
             let Some(paths) = paths_in(name, env) else {
                 continue;
             };
 
-            match check(&paths, self.spec.source, env) {
+            let value = match check(&paths, self.spec.source, env) {
                 Ok(current) => {
-                    credential::record_access(self)?;
+                    let config = kubeconfig::build(self, &current)?;
                     let value = match name {
-                        LIST_VARIABLE => self.redirect_list(&paths, &current, &say)?,
-                        _ => self.redirect_path(&paths, &current)?,
+                        _ if is_delegated => self.write(file, &config)?.into(),
+                        LIST_VARIABLE => self.extend_list(&config, &paths, &current, &say)?,
+                        _ => self.extend_file(config, &paths)?,
                     };
-                    variables.push((name, value));
                     say(&format!(
                         "{name} points to the new kubeconfig, so that Terraform uses this access"
                     ));
+                    value
                 }
-                Err(mismatch) => say(&format!(
-                    "WARNING: Terraform will not use this access. {name} is unchanged: {mismatch}"
-                )),
-            }
+                Err(mismatch) if is_delegated => {
+                    say(&format!(
+                        "WARNING: Terraform will not use this access, and gets none of your \
+                         contexts. The kubeconfig in {name} is withheld: {mismatch}"
+                    ));
+                    let config = kubeconfig::without_access(env.var(CONTEXT_VARIABLE));
+                    self.write(file, &config)?.into()
+                }
+                Err(mismatch) => {
+                    say(&format!(
+                        "WARNING: Terraform will not use this access. {name} is unchanged: \
+                         {mismatch}"
+                    ));
+                    continue;
+                }
+            };
+            variables.push((name, value));
         }
         Ok(variables)
     }
 
-    /// Returns the new value of `KUBE_CONFIG_PATHS`.
-    fn redirect_list(
+    /// Writes a kubeconfig for Terraform, and returns its path.
+    fn write(&self, file: &str, config: &Value) -> Result<PathBuf, CredentialDirError> {
+        credential::record_access(self)?;
+        self.dir.write(file, &config.to_string())?;
+        Ok(self.dir.path().join(file))
+    }
+
+    /// Returns the value of `KUBE_CONFIG_PATHS` under `sudo`, which keeps the user's files.
+    fn extend_list(
         &self,
+        config: &Value,
         paths: &[PathBuf],
         current: &Context,
         say: impl Fn(&str),
     ) -> Result<OsString, CredentialDirError> {
-        let config = kubeconfig::build(self, current, self.dir.path())?;
-        self.dir.write(LIST_FILE, &config.to_string())?;
-        let mut generated = vec![self.dir.path().join(LIST_FILE)];
-
-        if self.spec.kind == AccessKind::Delegation {
-            match fallback::write(self, current) {
-                Ok(path) => generated.push(path),
-                Err(error) => say(&format!(
-                    "WARNING: if Terraform outlives this command, its state backend gets your full \
-                     permissions. To prevent that, set {PATH_VARIABLE} instead, or make the state \
-                     directory writable: {error}"
-                )),
-            }
-        }
+        let generated = self.write(LIST_FILE, config)?;
 
         // The first file of a list wins, except in providers 2.x, where the last one does.
-        let mut list: Vec<_> = generated.iter().chain(paths).collect();
+        let mut list: Vec<_> = once(&generated).chain(paths).collect();
         if has_same_server_in_reverse(paths, current) {
-            list.extend(generated.iter().rev());
+            list.push(&generated);
         } else {
             say(&format!(
                 "WARNING: providers 2.x will not use this access, because a later file in \
@@ -138,22 +149,16 @@ impl Redirect<'_> {
         Ok(join_paths(list).map_err(io::Error::other)?)
     }
 
-    /// Returns the new value of `KUBE_CONFIG_PATH`.
-    fn redirect_path(
+    /// Returns the value of `KUBE_CONFIG_PATH` under `sudo`, which keeps the user's other entries.
+    fn extend_file(
         &self,
+        mut config: Value,
         paths: &[PathBuf],
-        current: &Context,
     ) -> Result<OsString, CredentialDirError> {
-        let mut config = kubeconfig::build(self, current, self.dir.path())?;
-
-        // `lend` copies nothing, because its directory may be mounted into a sandbox.
-        if self.spec.kind == AccessKind::Role {
-            for path in paths {
-                kubeconfig::copy_other_entries(path, &mut config)?;
-            }
+        for path in paths {
+            kubeconfig::copy_other_entries(path, &mut config)?;
         }
-        self.dir.write(PATH_FILE, &config.to_string())?;
-        Ok(self.dir.path().join(PATH_FILE).into())
+        Ok(self.write(PATH_FILE, &config)?.into())
     }
 }
 
@@ -174,10 +179,10 @@ fn check(paths: &[PathBuf], selected: &Context, env: &Environment) -> Result<Con
         return Err(Mismatch::Overridden(name));
     }
     if env
-        .var("KUBE_CTX")
+        .var(CONTEXT_VARIABLE)
         .is_some_and(|name| name != selected.name)
     {
-        return Err(Mismatch::Overridden("KUBE_CTX"));
+        return Err(Mismatch::Overridden(CONTEXT_VARIABLE));
     }
 
     if paths.iter().any(|path| path.is_relative()) {

@@ -1,5 +1,6 @@
 //! OpenTofu with Terraform's Kubernetes provider, and kubectl with the same kubeconfig.
 
+use std::fs;
 use std::path::Path;
 use std::process::Command;
 
@@ -14,6 +15,7 @@ use super::tools::assert_works;
 
 static DIRS: TestDirs = TestDirs::new("terraform");
 
+const LEND: &str = "kubectl gatepass lend --read --";
 const SUDO: &str = "kubectl gatepass sudo --reason=INC-42 --";
 
 /// Tests share the cluster, so each binding has a name of its own.
@@ -131,12 +133,32 @@ fn plans_with_lent_access() {
     let (world, alice) = gateway_and_member("tofu-lend");
     grant_admin(&world, "tofu-lend");
 
-    assert_plans(
-        &alice,
-        &json!({}),
-        "kubectl gatepass lend --read --",
-        "KUBE_CONFIG_PATH",
-    );
+    for variable in ["KUBE_CONFIG_PATH", "KUBE_CONFIG_PATHS"] {
+        assert_plans(&alice, &json!({}), LEND, variable);
+    }
+}
+
+#[test]
+#[ignore = "tools: needs OpenTofu"]
+fn lend_withholds_an_administrators_context() {
+    let (world, alice) = gateway_and_member("tofu-withheld");
+    let cluster = &world.cluster;
+    let admin = cluster.admin_ok(&["config", "view", "--raw", "--flatten", "--output=json"]);
+    let admin_file = alice.dir.join("admin");
+    fs::write(&admin_file, &admin).expect("the test directory is writable");
+    let admin: Value = serde_json::from_str(&admin).expect("JSON");
+
+    let by_name = json!({"config_context": admin["current-context"]});
+    let list = format!("{0}/kubeconfig:{0}/admin", alice.dir.display());
+    for mut plan in plans(&alice, &by_name, LEND) {
+        plan.env("KUBE_CONFIG_PATHS", &list);
+        assert!(!alice.run(&mut plan).ok);
+    }
+
+    for mut plan in plans(&alice, &json!({}), LEND) {
+        plan.env("KUBE_CONFIG_PATH", &admin_file);
+        alice.run(&mut plan).expect_refused(&["lend-withholds"]);
+    }
 }
 
 #[test]
@@ -180,6 +202,9 @@ fn provider_for_another_server_keeps_its_own_token() {
     });
 
     assert_plans(&alice, &provider, SUDO, "KUBE_CONFIG_PATH");
+    // Here, `lend` withholds the kubeconfig, because the variable selects another context.
+    let lend = format!("KUBE_CTX=other {LEND}");
+    assert_plans(&alice, &provider, &lend, "KUBE_CONFIG_PATH");
 }
 
 #[test]

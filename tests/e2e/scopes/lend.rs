@@ -15,7 +15,6 @@ use harness::system::timing::assert_no_long_delay;
 use harness::world::World;
 use serde_json::{Value, json};
 
-use crate::assertions::assert_contains;
 use crate::clients::k9s::K9s;
 
 static DIRS: TestDirs = TestDirs::new("lend");
@@ -700,16 +699,10 @@ fn job_cannot_lend_a_stored_session() {
 }
 
 #[test]
-fn warns_that_it_ignores_the_impersonation_of_a_context() {
+fn refuses_a_context_that_impersonates() {
     let world = World::behind_gateway(&DIRS, "impersonating");
     let alice = world.machine_via_gateway("alice");
     alice.whoami();
-    let lend = || {
-        alice
-            .gatepass(&["lend", "--read", "--", "true"])
-            .expect_ok()
-    };
-    assert!(!lend().stderr.contains("impersonates"));
     let original = alice.read_kubeconfig();
 
     for (key, value) in [("as", json!("viewer")), ("as-groups", json!(["viewer"]))] {
@@ -717,7 +710,9 @@ fn warns_that_it_ignores_the_impersonation_of_a_context() {
         config["users"][0]["user"][key] = value;
         alice.write_kubeconfig(&config);
 
-        assert_contains(&lend().stderr, "the context here impersonates viewer");
+        alice
+            .gatepass(&["lend", "--read", "--", "true"])
+            .expect_refused(&["the context here impersonates viewer", "--context"]);
     }
 }
 

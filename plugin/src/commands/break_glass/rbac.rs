@@ -98,7 +98,7 @@ impl<'a> BindingCheck<'a> {
         let (Some(invocation), Some(batch), Ok(())) = (
             context.invocation(),
             &self.batch,
-            ancestor::refuse_descendant(),
+            ancestor::refuse_under_lend(self.ctx.env),
         ) else {
             return Ok(Binding::NotChecked(
                 "your login session cannot be used here".into(),

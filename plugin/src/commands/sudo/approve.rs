@@ -2,6 +2,7 @@
 
 use gatepass_api::sudo::{Action, State, SudoRequest};
 use gatepass_client::auth::exchange::require_scope;
+use gatepass_client::config::settings::Environment;
 use gatepass_client::error::Error;
 use gatepass_client::os::platform::{drain_input, stdin_lines};
 use gatepass_client::os::terminal::dialog;
@@ -12,10 +13,10 @@ use crate::scoped::ancestor;
 use crate::scoped::gateway::Gateway;
 
 /// Shows the request, prompts the approver, and sends the decision to the issuer.
-pub async fn approve(id: &str, gateway: &Gateway<'_>) -> Result<(), Error> {
+pub async fn approve(id: &str, gateway: &Gateway<'_>, env: &Environment) -> Result<(), Error> {
     let ctx = &gateway.context;
     let id = id.trim().to_lowercase();
-    ancestor::refuse_descendant()?;
+    ancestor::refuse_under_lend(env)?;
     require_scope(ctx, "sudo").await?;
 
     let approve = Action::Approve(id.clone());

@@ -111,7 +111,7 @@ pub fn scoped_credential(
     let is_users_entry = server.is_some() && !is_generated_entry && !is_merged_entry;
 
     // A provider that runs the user's entry despite `KUBE_CONFIG_PATH` has selected it on purpose.
-    // A list also falls back to that entry once the directory is gone, which must fail below.
+    // The list of `sudo` also falls back to it once the directory is gone, which must fail below.
     if is_users_entry && env.var(PATH_VARIABLE).is_some() {
         return Ok(None);
     }
@@ -126,7 +126,6 @@ pub fn scoped_credential(
     };
     if !is_for_gateway || !access.has_issuer_and_profile(command, env) {
         return match access.kind {
-            // A detached job is no descendant of `lend`, so nothing else would refuse it.
             AccessKind::Delegation => Err(AccessError::OwnCredentialUnderLend.into()),
             AccessKind::Role => Ok(None),
         };

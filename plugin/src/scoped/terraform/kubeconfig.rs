@@ -23,11 +23,7 @@ const FILE_REFERENCES: [&str; 5] = [
 
 /// `current` is the selected context as Terraform's own files define it. They may give its cluster
 /// another name than kubectl's files do.
-pub(super) fn build(
-    redirect: &Redirect<'_>,
-    current: &Context,
-    credential_dir: &Path,
-) -> io::Result<Value> {
+pub(super) fn build(redirect: &Redirect<'_>, current: &Context) -> io::Result<Value> {
     let spec = redirect.spec;
 
     // This entry replaces the user's, whose other contexts may take their issuer from it.
@@ -47,7 +43,7 @@ pub(super) fn build(
             format!("--issuer={}", redirect.issuer),
             format!("--profile={}", redirect.profile),
             GATEWAY_FLAG,
-            format!("--scoped-dir={}", credential_dir.display()),
+            format!("--scoped-dir={}", redirect.dir.path().display()),
         ],
         "env": [{"name": ENTRY_VARIABLE, "value": "true"}],
         "provideClusterInfo": true,
@@ -63,6 +59,24 @@ pub(super) fn build(
         "clusters": [{"name": current.cluster_name, "cluster": cluster}],
         "users": [{"name": user, "user": {"exec": exec}}],
     }))
+}
+
+/// A kubeconfig that reaches no cluster. A missing file, or a missing context in `KUBE_CTX`, would
+/// also stop the providers that have their own host and token.
+pub(super) fn without_access(context: Option<&str>) -> Value {
+    const NAME: &str = "withheld";
+    /// Nothing can listen on port 0, and Terraform shows the path in its error.
+    const SERVER: &str =
+        "http://127.0.0.1:0/gatepass-lend-withholds-a-kubeconfig-that-selects-another-context";
+
+    let context = context.unwrap_or(NAME);
+    json!({
+        "apiVersion": "v1",
+        "kind": "Config",
+        "current-context": context,
+        "contexts": [{"name": context, "context": {"cluster": NAME}}],
+        "clusters": [{"name": NAME, "cluster": {"server": SERVER}}],
+    })
 }
 
 /// Adds the entries of the kubeconfig at `source` whose names `config` does not have.

@@ -60,8 +60,7 @@ struct Scoped {
 }
 
 impl Scoped {
-    /// `DIR` in the assignments stands for a directory of kubeconfigs. `STATE` names the state
-    /// directory.
+    /// `DIR` in the assignments stands for a directory of kubeconfigs.
     fn new(kind: AccessKind, assignments: &str) -> Self {
         let home = tempfile::tempdir().unwrap();
         for (name, text) in [
@@ -110,9 +109,6 @@ impl Scoped {
             spec: &spec,
             issuer: PROD,
             profile: "default",
-            state_dir: &home
-                .path()
-                .join(original_env.var("STATE").unwrap_or("state")),
         };
         let variables = redirect.prepare(&original_env, say).unwrap();
         let variables = variables
@@ -309,7 +305,7 @@ fn cluster_keeps_its_name_and_settings() {
 
 #[test]
 fn other_context_keeps_its_server_and_credential() {
-    for scoped in [sudo(WITH_PATH), sudo(WITH_LIST), lend(WITH_LIST)] {
+    for scoped in [sudo(WITH_PATH), sudo(WITH_LIST)] {
         let config = Config::read_files(scoped.paths()).unwrap();
 
         let other = config.context(Some("other")).unwrap();
@@ -410,12 +406,12 @@ fn merged_exec_block_gets_the_role_only_for_the_selected_server() {
 
 #[test]
 fn generated_files_win_from_either_end_of_a_list() {
-    for scoped in [sudo(WITH_LIST), lend(WITH_LIST)] {
-        let mut reversed = scoped.paths();
-        reversed.reverse();
+    let scoped = sudo(WITH_LIST);
 
-        assert_eq!(reversed, scoped.paths());
-    }
+    let mut reversed = scoped.paths();
+    reversed.reverse();
+
+    assert_eq!(reversed, scoped.paths());
 }
 
 #[test]
@@ -440,25 +436,37 @@ fn refuses_the_users_credential_to_a_job_that_detached_from_lend() {
     }
 }
 
+/// Once the directory is gone, Terraform has no file to fall back to.
 #[test]
-fn refuses_the_state_backend_after_lend_has_ended() {
-    let scoped = lend(WITH_LIST);
+fn lend_passes_on_only_the_generated_file() {
+    for scoped in [lend(WITH_PATH), lend(WITH_LIST)] {
+        let [path] = &scoped.paths()[..] else {
+            panic!("{:?}", scoped.paths());
+        };
+        assert!(path.starts_with(scoped.dir.path()));
 
-    fs::remove_dir_all(scoped.dir.path()).unwrap();
-
-    let config = Config::read_files(scoped.paths()).unwrap();
-    let user = &config.context(None).unwrap().user;
-    assert_eq!(std::env::current_exe().unwrap(), user.exec.command);
-    scoped.entry(Some(PROD)).assert_refused("has ended");
+        let config = Config::read_files(scoped.paths()).unwrap();
+        assert!(config.context(Some("other")).is_err());
+    }
 }
 
 #[test]
-fn lend_warns_if_it_cannot_use_the_fallback() {
-    for state_dir in ["DIR/prod", "DIR/a:b"] {
-        let scoped = lend(&format!("{WITH_LIST} STATE={state_dir}"));
+fn lend_withholds_a_kubeconfig_that_selects_something_else() {
+    for assignments in [
+        "KUBE_CONFIG_PATH=DIR/admin",
+        "KUBE_CONFIG_PATHS=DIR/admin:DIR/prod",
+        "KUBE_CONFIG_PATH=DIR/namesake",
+        "KUBE_CONFIG_PATH=DIR/prod KUBE_CTX=other",
+        "KUBE_CONFIG_PATH=prod",
+    ] {
+        let scoped = lend(assignments);
+        assert!(scoped.messages.contains("is withheld"), "{assignments}");
 
-        assert!(scoped.messages.contains("if Terraform outlives"));
-        assert_eq!(scoped.entry(Some(PROD)).token().unwrap(), TOKEN);
+        let config = Config::read_files(scoped.paths()).unwrap();
+        let context = config.context(scoped.env.var("KUBE_CTX")).unwrap();
+        assert!(context.cluster.server().contains("lend-withholds"));
+        assert_eq!(config.contexts.len(), 1);
+        assert_eq!(scoped.generated_file().get("users"), None);
     }
 }
 
@@ -568,13 +576,18 @@ fn lend_under_sudo_replaces_the_role() {
 }
 
 #[test]
-fn refuses_the_role_under_a_lend_that_did_not_redirect() {
+fn refuses_the_role_under_a_lend_whose_program_names_the_outer_file() {
     let outer = sudo(WITH_PATH);
     let path = outer.env.var(PATH_VARIABLE).unwrap();
 
     let inner = lend(&format!("KUBE_CONFIG_PATH={path} KUBE_CTX=scoped"));
 
-    for request in [inner.entry(Some(PROD)), inner.provider(USUAL_ARGS, None)] {
+    let entry = Request {
+        args: outer.entry(None).args,
+        ..inner.client_go("", Some(PROD))
+    };
+    let exec_block = inner.provider(USUAL_ARGS, None).with(PATH_VARIABLE, path);
+    for request in [entry, exec_block] {
         request.assert_refused("cannot use the role");
     }
 }
