@@ -373,12 +373,14 @@ impl Attempts {
         is_recorded && is_due(previous)
     }
 
-    /// Clears the last failure, the rejected login and the revocation.
+    /// Clears the last failure and its reports, the rejected login and the revocation.
     pub(crate) fn record_success(&self) {
         let last = self.last();
-        if last.failure.is_some() || last.rejected_login.is_some() || last.revoked.is_some() {
+        let has_failed = last.failure.is_some() || !last.reported.is_empty();
+        if has_failed || last.rejected_login.is_some() || last.revoked.is_some() {
             self.update(|attempt| {
                 attempt.failure = None;
+                attempt.reported.clear();
                 attempt.rejected_login = None;
                 attempt.revoked = None;
             });

@@ -36,3 +36,16 @@ fn session_ends_with_first_logout() {
 
     assert_eq!(at(60).since_session_ended(), Some(Duration::MINUTE));
 }
+
+/// In a container, every kubectl has the same process ID, and so looks like the same caller.
+#[test]
+fn new_credential_ends_the_silence_after_a_reported_failure() {
+    let dir = tempfile::tempdir().unwrap();
+    let attempts = attempts_at(dir.path(), 0);
+    attempts.record_reported("kubectl");
+    assert!(attempts.was_reported("kubectl"));
+
+    attempts.record_success();
+
+    assert!(!attempts.was_reported("kubectl"));
+}
