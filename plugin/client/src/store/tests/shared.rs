@@ -22,7 +22,7 @@ const LEASE: Entry<'_> = Entry::HostLease {
     host: "bastion",
 };
 
-/// The encryption key of the samples.
+/// The encryption key of the samples. They contain a session that 0.8.0 wrote for a test login.
 const SAMPLE_KEY: [u8; 32] = [7; 32];
 /// The name under which 0.8.0 stored [`SESSION`], and the hexadecimal ciphertext.
 const UNTAGGED_NAME: &str =
