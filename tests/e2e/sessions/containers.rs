@@ -105,15 +105,16 @@ fn session_of_the_previous_release_survives_an_upgrade_and_a_colleague() {
     for node in nodes(&world) {
         install_plugin(&node, &released(PLUGIN));
         assert_acts_as(&node, "alice");
-        install_plugin(&node, &binary(PLUGIN));
-        assert_acts_as(&node, "bob");
-        in_container(&node, "bob", || node.gatepass(&["logout", "--all"])).expect_ok();
 
         for plugin in [binary(PLUGIN), released(PLUGIN), binary(PLUGIN)] {
             install_plugin(&node, &plugin);
             node.forget_credential();
             assert_acts_as(&node, "alice");
         }
+
+        assert_acts_as(&node, "bob");
+        in_container(&node, "bob", || node.gatepass(&["logout", "--all"])).expect_ok();
+        assert_acts_as(&node, "alice");
         assert_eq!(node.opened_urls().len(), 2);
 
         in_container(&node, "alice", || node.gatepass(&["logout"])).expect_ok();
