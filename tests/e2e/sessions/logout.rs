@@ -421,6 +421,8 @@ fn logout_all_continues_if_one_provider_is_down() {
     let stopped_url = idp.issuer.clone();
     drop(idp);
 
+    // Without a current context, nothing selects one of the sessions.
+    alice.write_kubeconfig(&json!({"apiVersion": "v1", "kind": "Config"}));
     alice
         .gatepass(&["logout"])
         .expect_refused(&["several issuers"]);
