@@ -384,7 +384,9 @@ fn serves_until_sigterm_or_sigint() {
     for signal in ["-TERM", "-INT"] {
         let mut serve = issuer_command(&["serve", "--config", &config]);
         let KillOnDrop(child) = &mut KillOnDrop(serve.stderr(Stdio::piped()).spawn().unwrap());
-        let mut lines = BufReader::new(child.stderr.take().unwrap()).lines();
+        let lines = BufReader::new(child.stderr.take().unwrap()).lines();
+        // This API server has no Secrets, and the issuer may say so at any time.
+        let mut lines = lines.filter(|line| !line.as_ref().unwrap().contains("which account"));
         let mut next_log_line =
             || -> Value { serde_json::from_str(&lines.next().unwrap().unwrap()).unwrap() };
 

@@ -39,7 +39,8 @@ impl OperatorHome {
                 "message": message,
             })
         });
-        let object = json!({"status": {"conditions": conditions.collect::<Value>()}});
+        // For `unrevoke`, the same output is an empty list.
+        let object = json!({"status": {"conditions": conditions.collect::<Value>()}, "items": []});
         self.write("list", &object.to_string());
     }
 
@@ -138,10 +139,10 @@ fn mentions_open_shells_only_in_direct_mode() {
 }
 
 #[test]
-fn unknown_target_warns_or_fails_on_request() {
+fn unknown_name_fails_and_unknown_id_warns_by_default() {
     let home = OperatorHome::new();
     home.set_conditions(&[("Accepted", "UnknownName", "Similar names: alice.")]);
-    let run = home.run(&["revoke", "--user=alcie", "-o", "name"]);
+    let run = home.run(&["revoke", "--user=alcie", "--allow-unknown", "-o", "name"]);
     assert_eq!((run.code, run.stdout.as_str()), (Some(0), "created\n"));
     assert_eq!(run.stderr.matches("WARNING").count(), 1, "{}", run.stderr);
     assert!(
@@ -149,11 +150,17 @@ fn unknown_target_warns_or_fails_on_request() {
         "{}",
         run.stderr
     );
-    assert_eq!(
-        home.run(&["revoke", "--user=alcie", "--require-known"])
-            .code,
-        Some(1)
-    );
+
+    let session = format!("--session={SUBJECT_ID}-{SUBJECT_ID}");
+    for (flags, code) in [
+        (&["--user=alcie"][..], 1),
+        (&["--subject=s", "--subject-issuer=https://i"], 1),
+        (&[&session], 0),
+        (&[&session, "--require-known"], 1),
+    ] {
+        let run = home.run(&[&["revoke"], flags].concat());
+        assert_eq!(run.code, Some(code), "{flags:?}");
+    }
 }
 
 #[test]
@@ -493,4 +500,15 @@ fn refuses_account_that_would_block_nobody() {
         );
         assert!(home.kubectl_calls().is_empty());
     }
+}
+
+#[test]
+fn unrevoke_deletes_nothing_that_it_cannot_read() {
+    let home = OperatorHome::new();
+    home.write("list", "Welcome to the cluster!");
+
+    let run = home.run(&["unrevoke", "x"]);
+
+    assert_eq!(run.code, Some(1));
+    assert!(home.kubectl_calls().iter().all(|call| call[0] == "get"));
 }

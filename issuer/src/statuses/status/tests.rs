@@ -317,9 +317,9 @@ fn note_of_another_release_is_replaced_only_if_it_lists_no_names() {
 }
 
 #[test]
-fn forgets_users_after_a_week() {
+fn forgets_users_after_400_days() {
     let mut fixture = Fixture::block("bob");
-    fixture.see(0, "bob", "a", NOW.add_seconds(-WEEK));
+    fixture.see(0, "bob", "a", NOW.add_seconds(-400 * 24 * 3600));
     fixture.replicas[0].forget_old(NOW);
     assert!(matches!(fixture.verdict(), Verdict::NotSeen(_)));
     assert!(fixture.blocked_accounts().is_empty());
@@ -568,6 +568,19 @@ fn name_that_was_given_up_is_unknown_even_if_the_new_one_is_blocked() {
     Fixture::block("zoe").add_to(&fixture.revocations);
 
     assert_eq!(fixture.settle().reason(), UNKNOWN_NAME);
+}
+
+#[test]
+fn forgets_a_former_name_after_a_week() {
+    let mut seen = Seen::new(NOW);
+    for (name, age) in [("ann", WEEK + 1), ("zoe", WEEK)] {
+        seen.add(&sighting(name, "a", NOW.add_seconds(-age)), [].into_iter());
+    }
+
+    seen.forget_old(NOW);
+
+    let is_known = |name: &str| seen.contains(&Target::User(name.into()));
+    assert!(is_known("zoe") && !is_known("ann"));
 }
 
 #[test]

@@ -174,7 +174,10 @@ pub async fn keep_open(
 
         let open_requests = match &outcome {
             Ok(response) => {
-                acknowledged = lease.expires.max(ctx.clock.now());
+                acknowledged = match response.open_requests {
+                    0 => lease.expires,
+                    _ => lease.expires.max(ctx.clock.now()),
+                };
                 grace = Duration::seconds(response.grace_seconds.into());
                 response.open_requests
             }

@@ -243,6 +243,7 @@ async fn caps_lifetime_at_ca_expiry() {
         Ordering::Relaxed,
     );
     let request_at = |now: Timestamp| {
+        issuer.cache.mark_synced(now);
         let login = ClientSession::new(now.to_unix().unsigned_abs());
         let mut claims = claims(&login);
         merge(

@@ -268,7 +268,7 @@ async fn refuses_a_user_whose_groups_the_provider_has_omitted() {
         lines.map(|line| format!("{line}\n")).collect::<String>()
     };
     let rule = r#"claimValidationRules:
-    - {expression: "!('contractors' in claims.?groups.orValue([]))", message: no}
+    - {expression: "!('contractors' in claims.?groups.orValue([]))", message: excluded}
     claimMappings:"#;
     let mut excluded = ExchangeRequest::with_claims(request.claims.clone());
     excluded.claims.as_object_mut().unwrap().remove("groups");

@@ -11,8 +11,8 @@ const CONFIG_MAPS: &str = "/api/v1/namespaces/a/configmaps";
 
 /// A disk that a test can fill.
 #[derive(Clone, Default)]
-struct Disk {
-    is_full: Arc<AtomicBool>,
+pub(super) struct Disk {
+    pub(super) is_full: Arc<AtomicBool>,
     contents: MemorySink,
 }
 
@@ -26,11 +26,9 @@ impl Sink for Disk {
 }
 
 impl GatewayFixture {
-    /// Gives the issuer a log on a full disk, to which one write has failed.
-    async fn fill_disk(&mut self) -> Disk {
+    /// Moves the issuer's log to a disk that a test can fill.
+    pub(super) fn use_disk(&mut self) -> Disk {
         let disk = Disk::default();
-        disk.is_full.store(true, Ordering::Relaxed);
-
         let issuer = &mut self.issuer;
         let (app, _outbox) = App::new(
             Arc::clone(&issuer.app.config),
@@ -41,9 +39,20 @@ impl GatewayFixture {
         );
         issuer.app = Arc::new(app);
         self.change_client_config(|_| {});
+        disk
+    }
+
+    /// Gives the issuer a log on a full disk, which has lost the records of one login.
+    async fn fill_disk(&mut self) -> Disk {
+        let disk = self.use_disk();
+        disk.is_full.store(true, Ordering::Relaxed);
 
         let login = self.issuer.exchange(&ExchangeRequest::new()).await;
         login.assert_refused(503, "audit_unavailable");
+        // The record of that refusal follows the certificate's.
+        while self.issuer.app.audit.lost.get() < 2 {
+            tokio::task::yield_now().await;
+        }
         disk
     }
 

@@ -180,7 +180,8 @@ async fn issuer_advertises_its_auth_methods() {
         response["gateway"].clone()
     };
     assert_eq!(advertised_methods(&TestIssuer::new()).await, Value::Null);
-    let default_methods = json!({"certificateAlone": true, "bearerTokens": "off"});
+    let default_methods =
+        json!({"certificateAlone": true, "bearerTokens": "off", "requiresRenewal": true});
     assert_eq!(advertised_methods(&sudo::issuer()).await, default_methods);
     // Helm turns `off` into `false`.
     assert_eq!(

@@ -4,6 +4,7 @@
 use gatepass_api::revocation::RevocationSpec;
 use gatepass_core::policy::revocation::ValidRevocation;
 
+use super::audit_outages::Disk;
 use super::*;
 use crate::oidc::jwks::tests::FakeProvider;
 use crate::routes::tests::exchange::keys::{issuer_trusting_with, request_from};
@@ -30,13 +31,13 @@ impl Watch {
     }
 
     /// Alice logs in at a real server, whose token endpoint responds with this status.
-    async fn open_with_provider(status: u16) -> Self {
+    async fn open_with_provider(status: u16) -> (Self, Disk) {
         let provider = FakeProvider::start().await;
         provider.serve_token_endpoint(status);
         let mut fixture = GatewayFixture::new().await;
         fixture.issuer = issuer_trusting_with(&provider, REQUIRED);
-        fixture.change_client_config(|_| {});
-        Self::open_as(fixture, request_from(&provider)).await
+        let disk = fixture.use_disk();
+        (Self::open_as(fixture, request_from(&provider)).await, disk)
     }
 
     async fn open_as(mut fixture: GatewayFixture, login: ExchangeRequest) -> Self {
@@ -291,7 +292,7 @@ async fn can_be_turned_off() {
 #[tokio::test]
 async fn only_an_outage_of_the_provider_restarts_the_grace_period() {
     for (status, is_outage) in [(503, true), (400, false), (429, false)] {
-        let watch = Watch::open_with_provider(status).await;
+        let (watch, _) = Watch::open_with_provider(status).await;
 
         watch.bridge_outages_at(620).await;
 
@@ -302,8 +303,10 @@ async fn only_an_outage_of_the_provider_restarts_the_grace_period() {
 
 #[tokio::test]
 async fn failed_issuance_restarts_the_grace_period_once() {
-    let watch = Watch::open_with_provider(400).await;
-    watch.fixture.issuer.app.record_failed_issuance();
+    let (watch, disk) = Watch::open_with_provider(400).await;
+    disk.is_full.store(true, Ordering::Relaxed);
+    let renewal = watch.fixture.issuer.exchange(&watch.login).await;
+    renewal.assert_refused(503, "audit_unavailable");
 
     watch.bridge_outages_at(620).await;
     watch.bridge_outages_at(640).await;

@@ -154,6 +154,34 @@ async fn keeps_only_granted_scopes_of_other_clusters() {
 }
 
 #[tokio::test]
+async fn other_cluster_does_not_keep_offline_access_alive() {
+    let issuer = fake_issuer(info());
+    let home = FakeHome::new(&issuer.url, true);
+    let ctx = home.trusted(|trusted| {
+        trusted.certificate_authority = Some(issuer.ca.clone());
+        trusted.identity_provider.issuer = "https://idp".into();
+    });
+    let offline = vec!["openid".to_owned(), "offline_access".to_owned()];
+    home.trust(|other| {
+        (other.url, other.cluster_id) = (UNREACHABLE_URL.into(), "other".into());
+        other.identity_provider.issuer = "https://idp".into();
+        other.identity_provider.scopes = offline.clone();
+    });
+    let mut session = test_session("alice", SystemClock.now(), "t");
+    session.scopes = offline.clone();
+    session.refresh_token = Some(gatepass_api::Token::new("refresh".into()));
+    ctx.save_session(&session, "session");
+
+    let (_, requested, _) = refresh_pins(&ctx, &LoginOptions::default()).await.unwrap();
+
+    assert_eq!(requested.scopes, ["openid", "groups"]);
+    session.scopes = requested.scopes;
+    assert_eq!(session.missing_scopes(&offline), None);
+    session.refresh_token = None;
+    assert_eq!(session.missing_scopes(&offline).unwrap(), "offline_access");
+}
+
+#[tokio::test]
 async fn checks_existing_pins_against_configuration() {
     let mut home = FakeHome::new(UNREACHABLE_URL, true);
     home.trust(|_| {});
