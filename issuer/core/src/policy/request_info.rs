@@ -124,15 +124,15 @@ impl<'a> RequestInfo<'a> {
                 && !self.has_normal_path()
     }
 
-    /// Whether this reads, watches or changes revocations, and cannot become another request at a
-    /// proxy that normalizes paths.
-    pub fn is_for_revocations(&self) -> bool {
+    /// Whether `revoke` or `unrevoke` may need this request, and it cannot become another one at a
+    /// proxy that normalizes paths. They read discovery, and read, watch or change revocations.
+    pub fn is_needed_to_revoke(&self) -> bool {
         let ends_at_revocations = self.resource.as_ref().is_some_and(|resource| {
             (resource.group, resource.resource) == (revocation::GROUP, revocation::PLURAL)
                 && resource.subresource.is_empty()
                 && resource.verb != "proxy"
         });
-        ends_at_revocations && self.has_normal_path()
+        (ends_at_revocations || self.is_discovery()) && self.has_normal_path()
     }
 
     /// Whether normalizing the path leaves its segments as they are. Proxies merge slashes and

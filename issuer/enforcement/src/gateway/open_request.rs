@@ -131,7 +131,7 @@ impl OpenRequest {
     pub(super) fn required_backlog(&self, info: &RequestInfo<'_>) -> Option<Backlog> {
         let backlog = self.backlog?;
         match self.registration.credential.origin() {
-            Origin::Login(_) => (!info.is_for_revocations()).then_some(backlog),
+            Origin::Login(_) => (!info.is_needed_to_revoke()).then_some(backlog),
             Origin::Emergency(_) => None,
         }
     }

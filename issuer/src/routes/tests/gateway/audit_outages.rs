@@ -112,6 +112,17 @@ async fn full_disk_stops_reads_under_sudo_but_not_break_glass() {
     fixture.fill_disk().await;
     assert_eq!(fixture.status_of("GET", CONFIG_MAPS).await, 503);
 
+    // `revoke` still works, for which kubectl first reads discovery.
+    for path in [
+        "/apis",
+        "/openapi/v3/apis/gatepass.dev/v1alpha1",
+        REVOCATIONS,
+    ] {
+        assert_eq!(fixture.status_of("GET", path).await, 200, "{path}");
+    }
+    let disguised = format!("/openapi/..{CONFIG_MAPS}");
+    assert_eq!(fixture.status_of("GET", &disguised).await, 503);
+
     let connection = fixture.emergency_connection();
     let change = fixture.send_on(Request::post(CONFIG_MAPS), connection, Body::empty());
     assert_eq!(change.await.status(), 200);
