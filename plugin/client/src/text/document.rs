@@ -9,7 +9,7 @@ use gatepass_text::Reader;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
-use serde_saphyr::UserMessageFormatter;
+use serde_saphyr::{DuplicateKeyPolicy, UserMessageFormatter};
 
 /// Reads a kubeconfig or a settings file. Returns `None` if it does not exist.
 pub fn read_if_exists(path: &Path) -> io::Result<Option<String>> {
@@ -53,8 +53,20 @@ pub fn null_as_default<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>
 /// Parses all documents in a YAML file. As in kubectl, the last value of a repeated key wins, and
 /// `0755` is octal.
 pub fn yaml_documents(text: &str) -> io::Result<Vec<Value>> {
+    parse_documents(text, DuplicateKeyPolicy::LastWins)
+}
+
+/// Fails if [`yaml_documents`] leaves out a value, because its key is repeated with another one.
+pub fn check_no_value_is_hidden(text: &str) -> io::Result<()> {
+    if parse_documents(text, DuplicateKeyPolicy::FirstWins)? == yaml_documents(text)? {
+        return Ok(());
+    }
+    parse_documents(text, DuplicateKeyPolicy::Error).map(drop)
+}
+
+fn parse_documents(text: &str, duplicate_keys: DuplicateKeyPolicy) -> io::Result<Vec<Value>> {
     let mut options = parser_options();
-    options.duplicate_keys = serde_saphyr::DuplicateKeyPolicy::LastWins;
+    options.duplicate_keys = duplicate_keys;
     options.legacy_octal_numbers = true;
     serde_saphyr::from_multiple_with_options(&quote_go_strings(text), options)
         .map_err(|error| io::Error::other(yaml_error_message(&error)))

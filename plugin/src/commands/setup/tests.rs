@@ -536,6 +536,22 @@ async fn moves_each_comment_line_to_the_top_once() {
 }
 
 #[tokio::test]
+async fn refuses_to_drop_the_entries_that_a_repeated_key_hides() {
+    let (issuer, command) = issuer_and_args(1, |_| {});
+    let machine = Machine::new(&issuer);
+    let joined = "users: [{name: a, user: {token: first}}]\nusers: [{name: b, user: {}}]\n";
+    fs::write(&machine.kubeconfig, joined).unwrap();
+
+    let error = machine.setup(&command).await.unwrap_err().to_string();
+
+    assert!(
+        error.contains("line 2") && !error.contains("first"),
+        "{error}"
+    );
+    assert_eq!(machine.read_text("config"), joined);
+}
+
+#[tokio::test]
 async fn keeps_same_named_context_of_other_cluster() {
     let (issuer, command) = issuer_and_args(1, |_| {});
     let machine = Machine::new(&issuer);

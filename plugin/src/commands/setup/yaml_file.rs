@@ -60,6 +60,14 @@ impl YamlFile {
     }
 
     fn stage_replacement(&self) -> io::Result<Prepared> {
+        let original_text = self.original_text.as_deref().unwrap_or_default();
+        document::check_no_value_is_hidden(original_text).map_err(|error| {
+            io::Error::other(format!(
+                "{error}. Rewriting the file would lose what kubectl ignores, so nothing was \
+                 changed. Remove one of the values, or split the file"
+            ))
+        })?;
+
         // If the path is a link, write the file that it points to, and keep the link.
         let path = fs::canonicalize(&self.path).unwrap_or_else(|_| self.path.clone());
         let text = self.comment_lines() + &document::to_yaml(&self.documents)?;
