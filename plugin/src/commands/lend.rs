@@ -117,7 +117,7 @@ pub async fn lend(
     let recipient = program.as_ref().map_or("a folder".into(), Program::name);
 
     let ctx = &gateway.context;
-    let outer = OuterLend::find(ctx.paths)?;
+    let outer = OuterLend::find(ctx.paths, env)?;
     let mut limits = Limits {
         context: gateway.source.name.clone(),
         issuer: ctx.pins.url.clone(),

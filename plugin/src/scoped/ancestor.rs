@@ -21,6 +21,8 @@ use gatepass_client::os::platform::process_ancestry;
 /// Names the credential directory of `lend`. The mark is void once that directory is gone, because
 /// a tmux server keeps its environment for much longer.
 pub const LEND_DIR_VARIABLE: &str = "KUBECTL_GATEPASS_LEND_DIR";
+/// The process ID of that `lend`, by which a detached `lend` finds its limits.
+pub const LEND_PID_VARIABLE: &str = "KUBECTL_GATEPASS_LEND_PID";
 
 #[derive(Debug, thiserror::Error)]
 pub enum InsideLendError {
@@ -101,6 +103,12 @@ pub fn refuse_under_lend_fast(paths: &Paths, env: &Environment) -> Result<(), In
         return Ok(());
     }
     refuse_under_lend(env)
+}
+
+/// The process ID of the running `lend` whose environment this process has.
+pub fn marked_lend(env: &Environment) -> Option<u32> {
+    let pid = env.var(LEND_PID_VARIABLE)?.parse().ok()?;
+    is_marked(env).then_some(pid)
 }
 
 fn is_marked(env: &Environment) -> bool {

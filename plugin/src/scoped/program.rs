@@ -16,7 +16,7 @@ use gatepass_client::text::escape::Escaped;
 use gatepass_terminal::{Screen, wait};
 use tokio::process::Command;
 
-use super::ancestor::LEND_DIR_VARIABLE;
+use super::ancestor::{LEND_DIR_VARIABLE, LEND_PID_VARIABLE};
 use super::credential_dir::{AccessKind, CredentialDir, KubeconfigSpec};
 use super::gateway::Gateway;
 use super::shell;
@@ -113,6 +113,7 @@ impl<'a> Program<'a> {
         variables.push(("KUBECONFIG", credential_dir.kubeconfig().into()));
         if spec.kind == AccessKind::Delegation {
             variables.push((LEND_DIR_VARIABLE, credential_dir.path().into()));
+            variables.push((LEND_PID_VARIABLE, std::process::id().to_string().into()));
         }
 
         let mut command = Command::new(&self.executable);

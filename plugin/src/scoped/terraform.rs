@@ -28,8 +28,10 @@ use crate::kubernetes::kubeconfig::{Config, Context, KubeconfigError};
 const PATH_VARIABLE: &str = "KUBE_CONFIG_PATH";
 const LIST_VARIABLE: &str = "KUBE_CONFIG_PATHS";
 const CONTEXT_VARIABLE: &str = "KUBE_CTX";
+const CLUSTER_VARIABLE: &str = "KUBE_CTX_CLUSTER";
+const USER_VARIABLE: &str = "KUBE_CTX_AUTH_INFO";
 /// The variables that replace a part of the context.
-const OVERRIDES: [&str; 3] = ["KUBE_HOST", "KUBE_CTX_CLUSTER", "KUBE_CTX_AUTH_INFO"];
+const OVERRIDES: [&str; 3] = ["KUBE_HOST", CLUSTER_VARIABLE, USER_VARIABLE];
 
 /// The kubeconfig for each variable. `get-credential` recognizes a redirect by these names.
 const PATH_FILE: &str = "gatepass-scoped-config-path";
@@ -103,7 +105,7 @@ impl Redirect<'_> {
                         "WARNING: Terraform will not use this access, and gets none of your \
                          contexts. The kubeconfig in {name} is withheld: {mismatch}"
                     ));
-                    let config = kubeconfig::without_access(env.var(CONTEXT_VARIABLE));
+                    let config = kubeconfig::without_access(env);
                     self.write(file, &config)?.into()
                 }
                 Err(mismatch) => {

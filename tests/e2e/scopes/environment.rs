@@ -39,7 +39,10 @@ fn run_detached(machine: &Machine, command: &str) -> CommandOutput {
 fn detached_job_gets_no_own_credential_while_lend_runs() {
     let (_world, alice) = logged_in("detached");
     let agent = "export -p >new; mv new environment; read line";
-    let mut lend = alice.start("kubectl-gatepass", &["lend", "--read", "sh", "-c", agent]);
+    let mut lend = alice.start(
+        "kubectl-gatepass",
+        &["lend", "--read", "-n=shop", "sh", "-c", agent],
+    );
     let environment = alice.dir.join("home/environment");
     until("the agent has started", || environment.exists());
     let commands = [
@@ -51,6 +54,7 @@ fn detached_job_gets_no_own_credential_while_lend_runs() {
         run_detached(&alice, command).expect_refused(&["was started under", "restart tmux"]);
     }
     run_detached(&alice, "kubectl gatepass lend --read kubectl auth whoami").expect_ok();
+    run_detached(&alice, "kubectl gatepass lend --read -n payroll true").expect_refused(&["shop"]);
     alice.whoami();
 
     lend.press("\n");

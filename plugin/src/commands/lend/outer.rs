@@ -9,6 +9,7 @@ use std::io::{self, BufReader};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use gatepass_client::config::settings::Environment;
 use gatepass_client::error::CommandError;
 use gatepass_client::os::files::open_regular;
 use gatepass_client::os::memory_dir;
@@ -116,7 +117,8 @@ impl Drop for LimitsFile {
     }
 }
 
-/// The nearest `lend` among this process's ancestors. It is within the limits of any further ones.
+/// The nearest `lend` among this process's ancestors, or the one that it has detached from. That is
+/// within the limits of any further ones.
 pub(super) struct OuterLend {
     pid: u32,
     path: PathBuf,
@@ -124,7 +126,7 @@ pub(super) struct OuterLend {
 }
 
 impl OuterLend {
-    pub(super) fn find(paths: &Paths) -> Result<Option<Self>, OuterLendError> {
+    pub(super) fn find(paths: &Paths, env: &Environment) -> Result<Option<Self>, OuterLendError> {
         let mut ancestry = process_ancestry().into_iter();
         let (_, own_command) = ancestry.next().unwrap_or_default();
 
@@ -147,7 +149,14 @@ impl OuterLend {
                 return Err(OuterLendError { pid, conflict });
             }
         }
-        Ok(None)
+        Ok(Self::find_detached(paths, env))
+    }
+
+    fn find_detached(paths: &Paths, env: &Environment) -> Option<Self> {
+        let pid = ancestor::marked_lend(env)?;
+        let path = record_paths(pid, paths).find(|path| path.exists())?;
+        let limits = read_active(&path)?;
+        Some(Self { pid, path, limits })
     }
 
     /// Fits `inner` into this delegation, or fails if it explicitly requests other access.

@@ -5,10 +5,11 @@ use std::io;
 use std::path::{MAIN_SEPARATOR, Path};
 
 use gatepass_api::kubeconfig::{EXTENSION, GATEWAY_FLAG};
+use gatepass_client::config::settings::Environment;
 use gatepass_client::text::document;
 use serde_json::{Value, json};
 
-use super::{ENTRY_VARIABLE, Redirect};
+use super::{CLUSTER_VARIABLE, CONTEXT_VARIABLE, ENTRY_VARIABLE, Redirect, USER_VARIABLE};
 use crate::kubernetes::kubeconfig::{Context, effective_entries, extension};
 
 const COMMAND: &str = "/user/exec/command";
@@ -61,21 +62,23 @@ pub(super) fn build(redirect: &Redirect<'_>, current: &Context) -> io::Result<Va
     }))
 }
 
-/// A kubeconfig that reaches no cluster. A missing file, or a missing context in `KUBE_CTX`, would
-/// also stop the providers that have their own host and token.
-pub(super) fn without_access(context: Option<&str>) -> Value {
+/// A kubeconfig that reaches no cluster. A missing file, or a missing entry that a variable such as
+/// `KUBE_CTX` selects, would also stop the providers that have their own host and token.
+pub(super) fn without_access(env: &Environment) -> Value {
     const NAME: &str = "withheld";
     /// Nothing can listen on port 0, and Terraform shows the path in its error.
     const SERVER: &str =
-        "http://127.0.0.1:0/gatepass-lend-withholds-a-kubeconfig-that-selects-another-context";
+        "http://127.0.0.1:0/gatepass-lend-withholds-a-kubeconfig-that-may-select-another-context";
 
-    let context = context.unwrap_or(NAME);
+    let [context, cluster, user] = [CONTEXT_VARIABLE, CLUSTER_VARIABLE, USER_VARIABLE]
+        .map(|name| env.var(name).unwrap_or(NAME));
     json!({
         "apiVersion": "v1",
         "kind": "Config",
         "current-context": context,
-        "contexts": [{"name": context, "context": {"cluster": NAME}}],
-        "clusters": [{"name": NAME, "cluster": {"server": SERVER}}],
+        "contexts": [{"name": context, "context": {"cluster": cluster}}],
+        "clusters": [{"name": cluster, "cluster": {"server": SERVER}}],
+        "users": [{"name": user, "user": {}}],
     })
 }
 

@@ -466,8 +466,18 @@ fn lend_withholds_a_kubeconfig_that_selects_something_else() {
         let context = config.context(scoped.env.var("KUBE_CTX")).unwrap();
         assert!(context.cluster.server().contains("lend-withholds"));
         assert_eq!(config.contexts.len(), 1);
-        assert_eq!(scoped.generated_file().get("users"), None);
+        let users = json!([{"name": "withheld", "user": {}}]);
+        assert_eq!(scoped.generated_file()["users"], users);
     }
+}
+
+#[test]
+fn withheld_kubeconfig_has_the_entries_that_variables_select() {
+    let scoped = lend("KUBE_CONFIG_PATH=DIR/prod KUBE_CTX_CLUSTER=eks KUBE_CTX_AUTH_INFO=admin");
+
+    let file = scoped.generated_file();
+    assert_eq!(file["clusters"][0]["name"], "eks");
+    assert_eq!(file["users"], json!([{"name": "admin", "user": {}}]));
 }
 
 #[test]
