@@ -292,6 +292,13 @@ impl IssuerSetup {
 
     /// Starts `serve` with a custom stdout, which receives the audit records.
     pub fn serve_into(self, stdout: Stdio, clock: Option<&Clock>) -> Issuer {
+        // Only in direct mode does issuance depend on the age of the revocations.
+        if let Some(clock) = clock
+            && self.config()["gateway"].is_null()
+        {
+            clock.follow(format!("http://127.0.0.1:{}/metrics", self.health_port));
+        }
+
         let variables = clock
             .map(|clock| clock.variables().to_vec())
             .unwrap_or_default();

@@ -69,7 +69,9 @@ pub fn renew_streams(target: &TargetOptions, system: &System<'_>) -> Result<(), 
     let member = RefCell::new(member);
 
     // Do not keep a directory busy, or a volume mounted.
-    let _ = std::env::set_current_dir(paths.state_dir());
+    let had_state_dir = std::env::set_current_dir(paths.state_dir()).is_ok();
+    // Any other check would create the directory of a deleted home again.
+    let is_home_deleted = || had_state_dir && !paths.state_dir().exists();
 
     let latest = || {
         let lease = Lease::from_credential(&credential()?, clock.now())?;
@@ -102,7 +104,8 @@ pub fn renew_streams(target: &TargetOptions, system: &System<'_>) -> Result<(), 
         Ok(())
     };
     let report = |progress: &Progress| member.borrow_mut().report(progress);
-    let should_exit = || is_logged_out(&trusted) || member.borrow().is_surplus();
+    let should_exit =
+        || is_home_deleted() || is_logged_out(&trusted) || member.borrow().is_surplus();
 
     Ok(block_on(async {
         tokio::select! {

@@ -121,13 +121,14 @@ fn doctor(fixture: &mut Fixture) {
 fn revoke(fixture: &mut Fixture) {
     let target = format!("colleague-of-{}", fixture.username);
     let is_blocked = || {
-        let list = ["get", "revocations", "-o", "json"];
+        let blocks = "--output=jsonpath={.items[?(@.spec.blockIssuance==true)].spec.target}";
+        let list = ["get", "revocations", blocks];
         let revocations = fixture.world.cluster.admin_ok(&list);
         revocations.contains(&format!("\"{target}\""))
     };
     let _elsewhere = fixture.switch_to_unreachable_context();
 
-    let revoke = format!("revoke --context {CONTEXT} --user {target} --block");
+    let revoke = format!("revoke --context {CONTEXT} --user {target} --block --allow-unknown");
     let output = fixture.gatepass(&revoke).expect_ok();
     assert!(is_blocked());
 

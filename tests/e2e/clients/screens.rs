@@ -182,10 +182,9 @@ fn terminal_gets_summaries_that_a_pipe_does_not() {
     );
 
     let revoked = shown(&format!(
-        "kubectl-gatepass revoke {admin} --user=departed --block"
+        "kubectl-gatepass revoke {admin} --user=departed --block --allow-unknown"
     ));
-    let (result, _) = revoked.split_once("WARNING").expect("the name is unknown");
-    assert_contains(result, "The block ends in 30 days");
+    assert_contains(&revoked, "To undo it:");
 
     let list = format!("kubectl-gatepass revocations {admin}");
     assert_contains(&shown(&list), "  user departed  ");

@@ -332,7 +332,10 @@ fn reports_nothing_once_requirement_is_off() {
 
 #[test]
 fn starts_no_process_unless_required() {
-    let world = World::behind_gateway(&DIRS, "off");
+    let world = World::with_setup(&DIRS, "off", |setup| {
+        setup.enable_gateway();
+        setup.edit(|config| config["gateway"]["streams"] = json!({"requireRenewal": false}));
+    });
     let alice = world.machine_via_gateway("alice");
     alice.whoami();
     assert!(

@@ -40,6 +40,9 @@ fn start_issuer(
 ) -> Issuer {
     let setup = IssuerSetup::init_with_clock(dir, "day", idp, Some(clock)).for_cluster(cluster);
     setup.edit(|config| {
+        // In direct mode, each step of the clock would wait for the issuer's revocations.
+        config["gateway"] = json!({"streams": {"requireRenewal": false}});
+
         let mappings = &mut config["authentication"]["jwt"][0]["claimMappings"];
         for (name, default_claim) in [("username", "preferred_username"), ("groups", "groups")] {
             let claim = profile["claimNames"][default_claim]

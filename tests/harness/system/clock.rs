@@ -6,9 +6,11 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Mutex;
 
+use crate::net::http::Http;
 use crate::system::paths::faketime;
-use crate::system::process::write_atomically;
+use crate::system::process::{until, write_atomically};
 
 /// The current time in Unix seconds.
 #[expect(
@@ -28,6 +30,7 @@ pub fn unix_time() -> i64 {
 pub struct Clock {
     file: PathBuf,
     library: PathBuf,
+    issuers: Mutex<Vec<String>>,
 }
 
 impl Clock {
@@ -36,14 +39,31 @@ impl Clock {
         let clock = Self {
             file: dir.join("clock"),
             library: faketime(),
+            issuers: Mutex::default(),
         };
         clock.set(offset_seconds);
         clock
     }
 
     /// Changes the offset for all programs that use this clock, including running ones.
+    ///
+    /// The step ages an issuer's view of the revocations, which real time would not. So this waits
+    /// until each [followed](Self::follow) issuer that was up to date is up to date again.
     pub fn set(&self, offset_seconds: i64) {
+        let mut issuers = self.issuers.lock().expect("no test panics here").clone();
+        issuers.retain(|metrics_url| has_recent_view(metrics_url));
+
         write_atomically(&self.file, &format!("{offset_seconds:+}\n"));
+
+        until("the issuers have confirmed their revocations", || {
+            issuers.iter().all(|url| has_recent_view(url))
+        });
+    }
+
+    /// Makes [`Self::set`] wait for the issuer that has these metrics.
+    pub(crate) fn follow(&self, metrics_url: String) {
+        let mut issuers = self.issuers.lock().expect("no test panics here");
+        issuers.push(metrics_url);
     }
 
     /// Makes `command` use this clock. This only affects programs that link libc dynamically.
@@ -63,4 +83,15 @@ impl Clock {
             ("FAKETIME_DONT_FAKE_MONOTONIC", "1".into()),
         ]
     }
+}
+
+fn has_recent_view(metrics_url: &str) -> bool {
+    let Ok(response) = Http::plain().send("GET", metrics_url, &[], Vec::new()) else {
+        return false;
+    };
+
+    String::from_utf8_lossy(&response.body)
+        .lines()
+        .find_map(|line| line.strip_prefix("gatepass_revocation_view_age_seconds "))
+        .is_some_and(|age| age.parse().is_ok_and(|age: f64| age <= 10.0))
 }

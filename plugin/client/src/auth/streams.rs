@@ -18,7 +18,9 @@ use crate::auth::context::AuthContext;
 use crate::auth::credential::Credential;
 use crate::error::Error;
 use crate::http::Route;
+use crate::issuer::IssuerError;
 use crate::os::clock::{from_rfc3339, sleep};
+use crate::ssh_agent::AgentError;
 
 /// The grace period to assume until the gateway has responded.
 const DEFAULT_GRACE: Duration = Duration::minutes(2);
@@ -218,11 +220,9 @@ pub async fn keep_open(
             finished = Some(lease.token.clone());
         }
         if !is_finished(&lease, &finished) {
-            sleep(
-                ctx.clock,
-                delay(&progress, grace, lease.renew_at - now, remaining),
-            )
-            .await;
+            let delay = delay_after_decline(&outcome, grace)
+                .unwrap_or_else(|| delay(&progress, grace, lease.renew_at - now, remaining));
+            sleep(ctx.clock, delay).await;
         }
     }
 }
@@ -266,6 +266,16 @@ fn delay(
         return until_due.clamp(Duration::SECOND, interval);
     }
     interval
+}
+
+/// The time until the next round if the user has declined to use their key. Each attempt shows
+/// that prompt again.
+fn delay_after_decline<T>(outcome: &Result<T, Error>, grace: Duration) -> Option<Duration> {
+    let is_declined = matches!(
+        outcome,
+        Err(Error::Issuer(IssuerError::Agent(AgentError::Refused(_))))
+    );
+    is_declined.then(|| MAX_INTERVAL.min(grace / 2_i32))
 }
 
 /// The newest token that a running command has handed out.

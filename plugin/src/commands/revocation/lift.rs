@@ -117,7 +117,8 @@ fn plain_spec(target: &Target) -> RevocationSpec {
 /// Tells the operator that a block was lifted. `undo` deletes its replacements.
 pub(super) fn describe(undo: &CommandLine) -> String {
     format!(
-        "The block is lifted. New logins work, and earlier logins stay revoked.\n  \
+        "The block is lifted, and earlier logins stay revoked.\n  \
+         New logins work unless another block applies.\n  \
          If the block was a mistake, let the earlier logins in too: {undo}"
     )
 }

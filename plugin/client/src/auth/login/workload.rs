@@ -11,7 +11,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use data_encoding::BASE64URL_NOPAD;
-use gatepass_api::{ClusterInfo, Flow, IdentityProvider, Token};
+use gatepass_api::{ClusterInfo, Code, Flow, IdentityProvider, Token};
 use serde::Deserialize;
 use serde_json::Value;
 use time::OffsetDateTime;
@@ -60,6 +60,11 @@ impl CommandError for WorkloadError {
             Self::Source(_) => {
                 "check the job's `permissions` or `id_tokens`, or idTokenCommand in \
                 the configuration file"
+                    .into()
+            }
+            Self::Refused(error) if error.code() == Some(&Code::Revoked) => {
+                "ask your platform team about the revocation; if they have lifted it, restart the \
+                pod or job, so that it gets a new ID token"
                     .into()
             }
             Self::Refused(_) => "check the job's claims against the rules in the issuer's \

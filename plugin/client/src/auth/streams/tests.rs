@@ -225,6 +225,18 @@ fn presents_twice_in_each_grace_period() {
 }
 
 #[test]
+fn asks_again_for_a_declined_key_only_after_a_minute() {
+    let delay = |error| {
+        let outcome = Err::<(), _>(IssuerError::Agent(error).into());
+        delay_after_decline(&outcome, DEFAULT_GRACE)
+    };
+
+    let declined = AgentError::Refused("SHA256:key".into());
+    assert_eq!(delay(declined), Some(Duration::MINUTE));
+    assert_eq!(delay(AgentError::Timeout), None);
+}
+
+#[test]
 fn wakes_when_renewal_is_due() {
     let delay = |due| {
         delay(
