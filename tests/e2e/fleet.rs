@@ -176,7 +176,7 @@ fn one_command_onboards_and_offboards_in_three_clusters() {
     // Alice may revoke only with sudo, and only in one cluster.
     let denied = run(
         &alice,
-        "kubectl gatepass revoke --user mallory -l env=prod -o json",
+        "kubectl gatepass revoke --user mallory --allow-unknown -l env=prod -o json",
     );
     assert_eq!(outcomes(&denied), "eu=forbidden us=needs-sudo");
     run_in_terminal(&alice, text(&denied.json()["clusters"][1]["next"])).expect_ok();

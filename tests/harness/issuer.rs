@@ -21,7 +21,7 @@ use crate::net::ingress::{Ingress, IngressConfig, Mode};
 use crate::net::line::Line;
 use crate::net::load_balancer::LoadBalancer;
 use crate::net::pki::TestCa;
-use crate::system::clock::Clock;
+use crate::system::clock::{self, Clock};
 use crate::system::panics::CheckedOutput as _;
 use crate::system::paths::binary;
 use crate::system::process::{
@@ -292,13 +292,6 @@ impl IssuerSetup {
 
     /// Starts `serve` with a custom stdout, which receives the audit records.
     pub fn serve_into(self, stdout: Stdio, clock: Option<&Clock>) -> Issuer {
-        // Only in direct mode does issuance depend on the age of the revocations.
-        if let Some(clock) = clock
-            && self.config()["gateway"].is_null()
-        {
-            clock.follow(format!("http://127.0.0.1:{}/metrics", self.health_port));
-        }
-
         let variables = clock
             .map(|clock| clock.variables().to_vec())
             .unwrap_or_default();
@@ -364,6 +357,14 @@ impl ServeProcess {
         variables: Vec<(&'static str, String)>,
         stdout: Stdio,
     ) -> Self {
+        // Only in direct mode does issuance depend on the age of the revocations.
+        let config = std::fs::read_to_string(path_stem.with_extension("yaml"));
+        let config: Value = serde_saphyr::from_str(&config.expect("a file")).expect("YAML");
+        if config["gateway"].is_null() {
+            let metrics_url = format!("http://127.0.0.1:{health_port}/metrics");
+            clock::register_issuer(&variables, &metrics_url);
+        }
+
         let process = Self::spawn(&program, &path_stem, &variables, stdout);
         let mut server = Self {
             program,

@@ -92,7 +92,7 @@ fn reports_one_unconfigured_api_server_of_two() {
     let _second_replica = world.issuer.replica_with("second", use_both_servers);
     let operator = Operator::new(&world);
     until("revoke succeeds with the second replica's warning", || {
-        let output = operator.run(&["revoke", "--user", "bob"]);
+        let output = operator.run(&["revoke", "--user", "bob", "--allow-unknown"]);
         let has_warning = output.stderr.contains("access through some API servers");
         output.ok && has_warning
     });

@@ -4,13 +4,16 @@
 //! server and kubectl. To simulate elapsed time, a test therefore sets the fake clock to the past,
 //! logs in, resets the clock, and then runs kubectl.
 
+use std::fs;
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::Mutex;
 
 use crate::net::http::Http;
 use crate::system::paths::faketime;
-use crate::system::process::{until, write_atomically};
+use crate::system::process::{open_for_append, until, write_atomically};
+
+const FILE_VARIABLE: &str = "FAKETIME_TIMESTAMP_FILE";
 
 /// The current time in Unix seconds.
 #[expect(
@@ -30,7 +33,6 @@ pub fn unix_time() -> i64 {
 pub struct Clock {
     file: PathBuf,
     library: PathBuf,
-    issuers: Mutex<Vec<String>>,
 }
 
 impl Clock {
@@ -39,7 +41,6 @@ impl Clock {
         let clock = Self {
             file: dir.join("clock"),
             library: faketime(),
-            issuers: Mutex::default(),
         };
         clock.set(offset_seconds);
         clock
@@ -48,22 +49,20 @@ impl Clock {
     /// Changes the offset for all programs that use this clock, including running ones.
     ///
     /// The step ages an issuer's view of the revocations, which real time would not. So this waits
-    /// until each [followed](Self::follow) issuer that was up to date is up to date again.
+    /// until each [registered](register_issuer) issuer that was up to date is up to date again.
     pub fn set(&self, offset_seconds: i64) {
-        let mut issuers = self.issuers.lock().expect("no test panics here").clone();
-        issuers.retain(|metrics_url| has_recent_view(metrics_url));
+        let list = fs::read_to_string(issuers_file(&self.file)).unwrap_or_default();
+        let issuers: Vec<_> = (list.lines())
+            .filter(|url| has_recent_view(url) == Some(true))
+            .collect();
 
         write_atomically(&self.file, &format!("{offset_seconds:+}\n"));
 
         until("the issuers have confirmed their revocations", || {
-            issuers.iter().all(|url| has_recent_view(url))
+            issuers
+                .iter()
+                .all(|url| has_recent_view(url) != Some(false))
         });
-    }
-
-    /// Makes [`Self::set`] wait for the issuer that has these metrics.
-    pub(crate) fn follow(&self, metrics_url: String) {
-        let mut issuers = self.issuers.lock().expect("no test panics here");
-        issuers.push(metrics_url);
     }
 
     /// Makes `command` use this clock. This only affects programs that link libc dynamically.
@@ -77,7 +76,7 @@ impl Clock {
     pub fn variables(&self) -> [(&'static str, String); 4] {
         [
             ("LD_PRELOAD", self.library.display().to_string()),
-            ("FAKETIME_TIMESTAMP_FILE", self.file.display().to_string()),
+            (FILE_VARIABLE, self.file.display().to_string()),
             ("FAKETIME_NO_CACHE", "1".into()),
             // Timers and timeouts keep using real time.
             ("FAKETIME_DONT_FAKE_MONOTONIC", "1".into()),
@@ -85,13 +84,24 @@ impl Clock {
     }
 }
 
-fn has_recent_view(metrics_url: &str) -> bool {
-    let Ok(response) = Http::plain().send("GET", metrics_url, &[], Vec::new()) else {
-        return false;
-    };
+/// Makes [`Clock::set`] wait for an issuer, if its environment variables name a fake clock.
+pub(crate) fn register_issuer(variables: &[(&str, String)], metrics_url: &str) {
+    for (_, file) in variables.iter().filter(|(name, _)| *name == FILE_VARIABLE) {
+        let mut list = open_for_append(&issuers_file(Path::new(file)));
+        writeln!(list, "{metrics_url}").expect("the test directory is writable");
+    }
+}
 
-    String::from_utf8_lossy(&response.body)
-        .lines()
-        .find_map(|line| line.strip_prefix("gatepass_revocation_view_age_seconds "))
-        .is_some_and(|age| age.parse().is_ok_and(|age: f64| age <= 10.0))
+fn issuers_file(clock_file: &Path) -> PathBuf {
+    clock_file.with_extension("issuers")
+}
+
+/// `None` if the issuer does not run.
+fn has_recent_view(metrics_url: &str) -> Option<bool> {
+    let response = Http::plain().send("GET", metrics_url, &[], Vec::new());
+    let metrics = String::from_utf8(response.ok()?.body).ok()?;
+
+    let age = (metrics.lines())
+        .find_map(|line| line.strip_prefix("gatepass_revocation_view_age_seconds "))?;
+    Some(age.parse::<f64>().ok()? <= 10.0)
 }
