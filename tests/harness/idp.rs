@@ -20,7 +20,7 @@ pub use nano::NanoIdp;
 use serde_json::{Map, Value, json};
 
 use crate::net::addresses::{IDP_HOST, host_address};
-use crate::net::http::Http;
+use crate::net::http::{Http, free_port};
 use crate::net::lan::Host;
 use crate::net::pki::TestCa;
 use crate::system::clock::Clock;
@@ -150,9 +150,16 @@ impl Idp {
     /// Starts a provider that pods on a running Kubernetes node can also reach. Only one such
     /// provider can run at a time.
     pub fn start_for_pods(dir: &Path) -> Self {
-        let mut command = idp_command(dir);
-        command.env("IDP_URL", format!("https://{}", host_address()));
-        Self::run(dir, &command)
+        Self::start_at(dir, &format!("https://{}", host_address()))
+    }
+
+    /// Like [`Self::start_for_pods`], but on a free port, so that it can run beside that provider.
+    pub fn start_another_for_pods(dir: &Path) -> Self {
+        Self::start_at(dir, &format!("https://{}:{}", host_address(), free_port()))
+    }
+
+    fn start_at(dir: &Path, url: &str) -> Self {
+        Self::run(dir, idp_command(dir).env("IDP_URL", url))
     }
 
     fn run(dir: &Path, command: &Command) -> Self {

@@ -473,6 +473,7 @@ const server = https.createServer(
       if (req.url.startsWith(`${pathPrefix}/`)) req.url = req.url.slice(pathPrefix.length);
       const url = new URL(req.url, issuer);
       count(url.pathname.replace(/^(\/interaction|\/auth)\/.*/, '$1'));
+      if (req.headers['user-agent']?.startsWith('kubectl-gatepass/')) count(`plugin ${url.pathname}`);
       const query = Object.fromEntries(url.searchParams);
       if (query.access_type === 'offline' && query.prompt === 'consent') offlineNonces.add(query.nonce);
       const latency = settings.latencyMs[url.pathname] ?? settings.latencyMs['*'];
@@ -568,8 +569,9 @@ const control = http.createServer(async (req, res) => {
 
 const configuredUrl = process.env.IDP_URL;
 const loopbackPort = Number(process.env.IDP_PORT ?? 0);
+const addressOf = (url) => [Number(url.port || 443), url.hostname];
 server.listen(
-  ...(configuredUrl && !loopbackPort ? [443, new URL(configuredUrl).hostname] : [loopbackPort, '127.0.0.1']),
+  ...(configuredUrl && !loopbackPort ? addressOf(new URL(configuredUrl)) : [loopbackPort, '127.0.0.1']),
   () => {
     serverUrl = configuredUrl ?? `https://localhost:${server.address().port}`;
     rebuild();

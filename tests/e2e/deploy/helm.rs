@@ -442,6 +442,7 @@ fn service_account_has_least_privilege() {
         "pods [] [] [list]",
         "revocations.gatepass.dev [] [] [get list watch create update delete]",
         "revocations.gatepass.dev/status [] [] [patch]",
+        "secrets [] [gatepass-accounts] [get create patch]",
         "secrets [] [gatepass-keys-last-good] [get update]",
         "secrets [] [gatepass-keys] [get update]",
         "subjectaccessreviews.authorization.k8s.io [] [] [create]",

@@ -39,7 +39,7 @@ fn count_logged(release: &Release<'_>, text: &str) -> usize {
 fn shell_outlasts_an_outage_but_not_its_account_and_a_block_follows_a_rename() {
     let node = Node::shared();
     // This test stops its provider, so it shares none.
-    let idp = Idp::start_for_pods(&DIRS.dir("idp"));
+    let idp = Idp::start_another_for_pods(&DIRS.dir("idp"));
     let issuer = binary("gatepass-issuer");
     node.load_issuer_as(IMAGE, &issuer, &idp.ca_file);
     let release = Release::new(node, &idp, "offboarding", 30_484);

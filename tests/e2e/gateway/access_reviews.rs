@@ -185,6 +185,8 @@ fn documented_commands_answer_an_auditor() {
 
     let mut revocations = sorted(answer_like_example(dir, "select(.revocation)"));
     revocations.dedup();
+    let is_replacement = |line: &mut String| line.contains("revocation.applied lifted-");
+    assert_eq!(revocations.extract_if(.., is_replacement).count(), 2);
     assert_eq!(revocations.len(), 2, "{revocations:?}");
     for (line, event) in revocations.iter().zip(["applied", "removed"]) {
         assert_contains(line, &format!("TIME revocation.{event} "));

@@ -292,7 +292,8 @@ fn oldest_process_keeps_watch_open_after_two_time_out() {
     let end_of_grace = unix_time() + 120;
     let mut watch = hana.start_kubectl(&WATCH);
 
-    let refreshes = || world.idp.stats().requests("/token");
+    // The issuer probes the same endpoint once the credential has expired.
+    let refreshes = || world.idp.stats().requests("plugin /token");
     let before = refreshes();
     world.idp.set(&json!({"fail": {"/token": "hang"}}));
     until("the second refresh hangs", || refreshes() >= before + 2);
