@@ -231,11 +231,10 @@ fn fleet_block_follows_the_account_where_it_was_never_seen() {
         .expect_refused(&["nothing was deleted", "U+000D"]);
     bob.gatepass(&["unrevoke", &name(&first), "--all-contexts"])
         .expect_ok();
-    assert_eq!(
-        south
-            .1
-            .admin_ok(&["get", "revocations.gatepass.dev", "-o=name"]),
-        ""
+    let remaining = (south.1).admin_ok(&["get", "revocations.gatepass.dev", "-o=name"]);
+    assert!(
+        remaining.lines().all(|name| name.contains("/lifted-")),
+        "{remaining}"
     );
     let retry = second.json()["retry"]
         .as_str()

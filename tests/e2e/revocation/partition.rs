@@ -111,8 +111,23 @@ fn partitioned_replica_does_not_delay_revocation() {
         "{}",
         revocation_state(&best_effort_replica)
     );
+
+    // After 30 seconds, the best-effort replica also admits nobody.
+    let response = alice.for_cluster(&best_effort_api).list_pods();
+    assert!(
+        response.message.contains("cannot read revocations"),
+        "{response:?}"
+    );
+    request_credential(&best_effort_replica.direct_url)
+        .expect_err("the best-effort replica refuses")
+        .expect_refused(&Code::RevocationViewStale);
+
     line.resume();
     let reconnected_at = Instant::now();
+    until("both replicas have recovered", || {
+        revocation_state(&best_effort_replica)["stale"] == false
+            && strict_replica.readiness().status == 200
+    });
     for cluster in [&best_effort_api, &strict_api] {
         let (_, response) = alice
             .for_cluster(cluster)
@@ -125,8 +140,4 @@ fn partitioned_replica_does_not_delay_revocation() {
         );
         assert_eq!(renewed.for_cluster(cluster).list_pods().status, 403);
     }
-    until("both replicas have recovered", || {
-        revocation_state(&best_effort_replica)["stale"] == false
-            && strict_replica.readiness().status == 200
-    });
 }

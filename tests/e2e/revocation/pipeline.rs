@@ -133,7 +133,14 @@ fn documented_job_offboards_a_user_in_a_fleet() {
     request("c00").expect_refused(&["revoked"]);
     request("c01").expect_refused(&["revoked"]);
 
-    let (is_ok, stderr, receipt) = run_job(&runner, &github, "alcie");
+    // No login can have this name in the cluster whose names have a prefix.
+    let (is_ok, _, receipt) = run_job(&runner, &github, "alcie");
+    assert!(
+        !is_ok && receipt["clusters"][1]["outcome"] == "probably-missed",
+        "{receipt}"
+    );
+
+    let (is_ok, stderr, receipt) = run_job(&runner, &github, "oidc:alcie");
     assert!(
         !is_ok && receipt["clusters"][0]["outcome"] == "not-seen",
         "{receipt}"
