@@ -358,7 +358,7 @@ fn active_users_page_lists_and_revokes_across_replicas() {
     carol.run("document.getElementById('user').value = 'ida'");
     carol
         .press("Block user")
-        .wait_for_text("Revoked access for ida");
+        .wait_for_text("no issuer knows the name ida");
     fixture.idp.set_user("ida", &json!({"groups": ["shop"]}));
     let ida = fixture.machine("ida");
     until("a user who was not listed is blocked", || {

@@ -270,6 +270,7 @@ fn fleet_block_follows_the_account_where_it_was_never_seen() {
         "--user=gina",
         "--block",
         "--exact",
+        "--allow-unknown",
         "--contexts=south",
         "-o=json",
         &account,

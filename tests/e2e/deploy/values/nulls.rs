@@ -5,12 +5,9 @@ use serde_json::{Value, json};
 
 use super::{Rendered, expect_rejected};
 
+const GRACE: &str = "/gateway/streams/renewalGrace";
 /// For these values, null removes the setting instead of selecting the chart's default.
-const REMOVABLE: [&str; 3] = [
-    "/gateway/streams/renewalGrace",
-    "/idp/groupsClaim",
-    "/replicas",
-];
+const REMOVABLE: [&str; 3] = [GRACE, "/idp/groupsClaim", "/replicas"];
 
 /// The JSON pointers of the sections and values in a schema.
 fn pointers_in(schema: &Value, parent: &str) -> Vec<String> {
@@ -52,6 +49,7 @@ fn null_counts_as_not_set_or_is_refused_by_name() {
     assert!(pointers.contains(&"/tls".to_owned()));
 
     let baselines = [with_features(), json!({})].map(|values| (Rendered::new(&values), values));
+    let without_grace = Rendered::new(&with_null(json!({}), GRACE));
     let mut mishandled = Vec::new();
     for pointer in pointers {
         let (not_set, values) = baselines
@@ -65,6 +63,8 @@ fn null_counts_as_not_set_or_is_refused_by_name() {
         };
         match Rendered::try_new(&chart, &with_null(values.clone(), &pointer), &[]) {
             Ok(rendered) if rendered == *not_set => {}
+            // A null section also removes the removable value inside it.
+            Ok(rendered) if GRACE.starts_with(&pointer) && rendered == without_grace => {}
             Ok(_) => mishandled.push(format!("{pointer} changes the objects")),
             Err(error) if is_named_in(&error) => {}
             Err(error) => mishandled.push(format!("{pointer}: {error}")),
