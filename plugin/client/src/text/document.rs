@@ -58,10 +58,21 @@ pub fn yaml_documents(text: &str) -> io::Result<Vec<Value>> {
 
 /// Fails if [`yaml_documents`] leaves out a value, because its key is repeated with another one.
 pub fn check_no_value_is_hidden(text: &str) -> io::Result<()> {
-    if parse_documents(text, DuplicateKeyPolicy::FirstWins)? == yaml_documents(text)? {
+    let first_values = parse_documents(text, DuplicateKeyPolicy::FirstWins)?;
+    if is_part_of(&first_values.into(), &yaml_documents(text)?.into()) {
         return Ok(());
     }
     parse_documents(text, DuplicateKeyPolicy::Error).map(drop)
+}
+
+/// An empty value, such as `clusters: []`, is part of any other.
+fn is_part_of(part: &Value, whole: &Value) -> bool {
+    match part {
+        Value::Null => true,
+        Value::Array(items) => (items.iter().enumerate()).all(|(i, it)| is_part_of(it, &whole[i])),
+        Value::Object(map) => map.iter().all(|(key, it)| is_part_of(it, &whole[key])),
+        _ => part == whole,
+    }
 }
 
 fn parse_documents(text: &str, duplicate_keys: DuplicateKeyPolicy) -> io::Result<Vec<Value>> {

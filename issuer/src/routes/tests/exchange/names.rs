@@ -258,11 +258,12 @@ async fn suggests_claims_that_may_hold_groups() {
 #[tokio::test]
 async fn refuses_a_user_whose_groups_the_provider_has_omitted() {
     // Entra ID sends this for a user with more than 200 groups.
-    let request = ExchangeRequest::with_claims(json!({
+    let claims = json!({
         "groups": null,
         "_claim_names": {"groups": "src1"},
         "_claim_sources": {"src1": {"endpoint": "https://x"}},
-    }));
+    });
+    let request = ExchangeRequest::with_claims(claims.clone());
     let without_groups = |yaml: String| {
         let lines = yaml.lines().filter(|line| !line.contains("groups: {claim"));
         lines.map(|line| format!("{line}\n")).collect::<String>()
@@ -270,7 +271,7 @@ async fn refuses_a_user_whose_groups_the_provider_has_omitted() {
     let rule = r#"claimValidationRules:
     - {expression: "!('contractors' in claims.?groups.orValue([]))", message: excluded}
     claimMappings:"#;
-    let mut excluded = ExchangeRequest::with_claims(request.claims.clone());
+    let mut excluded = ExchangeRequest::with_claims(claims);
     excluded.claims.as_object_mut().unwrap().remove("groups");
 
     let mapped = TestIssuer::new().exchange(&request).await;
