@@ -605,7 +605,7 @@ impl Model {
 }
 
 impl Revocation {
-    /// A block that has ended still denies the earlier logins.
+    /// An expired block still denies the earlier logins.
     fn has_effect(&self, now: i64) -> bool {
         self.is_block || now < self.expires_at
     }
