@@ -15,6 +15,7 @@ use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use tempfile::TempDir;
 
 use crate::net::http::{Http, free_port};
 use crate::net::line::Line;
@@ -44,8 +45,15 @@ pub struct Cluster {
     etcd_url: String,
     // Drop the API server before etcd, so that it logs no errors about losing etcd.
     apiserver: Mutex<ManagedProcess>,
-    etcd: Option<ManagedProcess>,
+    etcd: Option<Etcd>,
     launch: Box<dyn Fn() -> ManagedProcess + Send + Sync>,
+}
+
+pub(crate) struct Etcd {
+    process: ManagedProcess,
+    /// Deleted once the process has ended. etcd preallocates 128 MB, so the data of all tests
+    /// together would take 20 GB.
+    _data: TempDir,
 }
 
 impl Cluster {
@@ -133,7 +141,7 @@ impl Cluster {
     /// `webhook_dir` is the directory that `init` generates for API servers.
     fn start_api_server(
         dir: &Path,
-        etcd: Option<ManagedProcess>,
+        etcd: Option<Etcd>,
         etcd_url: String,
         admin_ca: TestCa,
         client_cas: &str,
@@ -158,7 +166,7 @@ impl Cluster {
         url: String,
         admin_ca: TestCa,
         client_cas: &str,
-        (etcd, etcd_url): (Option<ManagedProcess>, String),
+        (etcd, etcd_url): (Option<Etcd>, String),
         launch: impl Fn() -> ManagedProcess + Send + Sync + 'static,
     ) -> Self {
         std::fs::create_dir_all(dir).expect("the test directory is writable");
@@ -227,6 +235,7 @@ impl Cluster {
         self.etcd
             .as_ref()
             .expect("the cluster has its own etcd")
+            .process
             .signal(signal);
     }
 
@@ -529,8 +538,9 @@ fn spawn_api_server(
     ManagedProcess::spawn("kube-apiserver", &apiserver, &log, None, StopSignal::Kill)
 }
 
-fn start_etcd(dir: &Path) -> (ManagedProcess, String) {
+fn start_etcd(dir: &Path) -> (Etcd, String) {
     std::fs::create_dir_all(dir).expect("the test directory is writable");
+    let data = TempDir::with_prefix_in("etcd-", dir).expect("the test directory is writable");
     let url = format!("http://127.0.0.1:{}", free_port());
     let mut etcd = Command::new(control_plane("etcd"));
     etcd.args([
@@ -540,7 +550,7 @@ fn start_etcd(dir: &Path) -> (ManagedProcess, String) {
     ])
     .arg(format!("--listen-client-urls={url}"))
     .arg(format!("--advertise-client-urls={url}"))
-    .arg(format!("--data-dir={}", dir.join("etcd").display()));
+    .arg(format!("--data-dir={}", data.path().display()));
     let mut etcd =
         ManagedProcess::spawn("etcd", &etcd, &dir.join("etcd.log"), None, StopSignal::Kill);
     let http = Http::plain();
@@ -552,6 +562,11 @@ fn start_etcd(dir: &Path) -> (ManagedProcess, String) {
         );
         http.responds_ok(&format!("{url}/health"))
     });
+
+    let etcd = Etcd {
+        process: etcd,
+        _data: data,
+    };
     (etcd, url)
 }
 
