@@ -12,7 +12,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 pub use cgroup::{socket_memory, used_share};
-pub(crate) use socket_room::{SocketMemory, SocketRoom, SocketSampler};
+pub(crate) use socket_room::{SocketMemory, SocketRoom, SocketSampler, set_unsent_limit};
 use tokio::time::Instant;
 
 use crate::sync::lock;

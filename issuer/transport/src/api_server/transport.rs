@@ -6,8 +6,9 @@
 //!
 //! - A watch or a followed log ends when the pings of its shared connection time out. On a server
 //!   that has only lost etcd, it receives no changes, as without the gateway.
-//! - If the server's address goes silent, other requests fail after a minute on Linux. A shell or a
-//!   large upload does so only if it is idle, and otherwise waits for the system's TCP timeout.
+//! - If the server's address goes silent, other requests fail after a minute on Linux. A shell or an
+//!   upload with its own connection does so only if it is idle, and otherwise waits for the
+//!   system's TCP timeout.
 //! - If the server freezes behind a load balancer, a read is sent once more on a new connection,
 //!   and the first response wins. Writes, shells, other logs, `proxy` and `pprof` requests, and
 //!   responses that have begun wait for the load balancer's timeout.
@@ -23,6 +24,7 @@ use hyper_util::client::legacy::ResponseFuture;
 use kube::Config;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
+use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tower::BoxError;
 
@@ -34,6 +36,10 @@ use crate::upload::is_small;
 /// How long a read waits for response headers before it is sent once more. By default, a working
 /// API server responds within 60 seconds, if only with a timeout.
 const REPEAT_DELAY: Duration = Duration::from_secs(75);
+/// A pooled connection cannot be [reset](super::Input), so after its write was shed, it keeps its
+/// buffers for another minute. More large writes than this at once suggest that the API server has
+/// stopped reading, and the others get connections of their own.
+pub(super) const MAX_POOLED_UPLOADS: usize = 32;
 
 type Outcome = Result<Response<Body>, BoxError>;
 
@@ -48,6 +54,7 @@ pub struct Repeated;
 pub(super) struct Transport {
     pub(super) http1: Http1Pool,
     http2: Http2Pool,
+    pooled_uploads: Semaphore,
 }
 
 impl Transport {
@@ -55,12 +62,20 @@ impl Transport {
         Self {
             http1: Http1Pool::new(config, tls, name, USER_TIMEOUT),
             http2: Http2Pool::new(config, tls.clone(), name.clone()),
+            pooled_uploads: Semaphore::new(MAX_POOLED_UPLOADS),
         }
     }
 
     pub(super) async fn send(&self, request: Request<Body>) -> Outcome {
         if pod_may_stop_reading(&request) {
             return receive(self.http1.send_on_new_connection(request)).await;
+        }
+
+        if !is_small(request.body()) {
+            return match self.pooled_uploads.try_acquire() {
+                Ok(_permit) => receive(self.http1.send(request)).await,
+                Err(_) => receive(self.http1.send_on_new_connection(request)).await,
+            };
         }
 
         let is_read = matches!(*request.method(), Method::GET | Method::HEAD);

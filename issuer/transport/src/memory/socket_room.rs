@@ -4,9 +4,12 @@
 //! server ends a watch that falls behind. But a few hundred stalled clients would fill a replica's
 //! memory with it before any of them could be shed.
 
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
+
+use tokio::net::TcpStream;
 
 /// Sockets may hold the free memory divided by this. A share of all memory in use would not do,
 /// because the allocator keeps that high long after an overload.
@@ -62,6 +65,21 @@ impl SocketRoom {
     pub(crate) fn is_exhausted(&self) -> bool {
         self.0.load(Ordering::Relaxed) < 0
     }
+}
+
+/// Sets or lifts the limit on the data that the kernel holds and has not yet sent. Data in transit
+/// does not count, so this does not limit the data in each round trip.
+#[cfg(target_os = "linux")]
+pub(crate) fn set_unsent_limit(tcp: &TcpStream, limit: Option<usize>) -> io::Result<()> {
+    const KERNEL_DEFAULT: u32 = 0;
+
+    let limit = limit.map_or(KERNEL_DEFAULT, |limit| limit as u32);
+    socket2::SockRef::from(tcp).set_tcp_notsent_lowat(limit)
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn set_unsent_limit(_tcp: &TcpStream, _limit: Option<usize>) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
 }
 
 fn room_in(memory: SocketMemory) -> i64 {

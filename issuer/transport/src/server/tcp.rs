@@ -21,7 +21,7 @@ use tokio::net::TcpStream;
 use tokio::task::coop;
 use tokio::time::{Sleep, sleep};
 
-use crate::memory::SocketRoom;
+use crate::memory::{SocketRoom, set_unsent_limit};
 
 /// Half of the shortest stall that is shed.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
@@ -96,21 +96,6 @@ impl ClientStream {
             }
         }
     }
-}
-
-/// Sets or lifts the limit on the data that the kernel holds and has not yet sent. Data in transit
-/// does not count, so this does not limit the data in each round trip.
-#[cfg(target_os = "linux")]
-fn set_unsent_limit(tcp: &TcpStream, limit: Option<usize>) -> io::Result<()> {
-    const KERNEL_DEFAULT: u32 = 0;
-
-    let limit = limit.map_or(KERNEL_DEFAULT, |limit| limit as u32);
-    socket2::SockRef::from(tcp).set_tcp_notsent_lowat(limit)
-}
-
-#[cfg(not(target_os = "linux"))]
-fn set_unsent_limit(_tcp: &TcpStream, _limit: Option<usize>) -> io::Result<()> {
-    Err(io::ErrorKind::Unsupported.into())
 }
 
 impl AsRef<TcpStream> for ClientStream {

@@ -4,12 +4,13 @@ use std::time::Duration;
 use axum::body::HttpBody as _;
 use futures_util::{StreamExt as _, stream};
 use http_body_util::BodyExt as _;
-use tokio::io::{AsyncWriteExt as _, copy, sink};
+use tokio::io::{AsyncWriteExt as _, Interest, copy, sink};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::super::test_support::{acceptor_and_ca, read_head};
+use super::super::transport::MAX_POOLED_UPLOADS;
 use super::super::{ApiServer, NoDeadline, anonymous_config};
 use super::*;
 
@@ -21,6 +22,11 @@ fn stalled_body() -> (Body, oneshot::Sender<&'static str>) {
     let (sender, rest) = oneshot::channel();
     let chunks = stream::iter([Ok("name: a\n")]).chain(stream::once(rest));
     (Body::from_stream(chunks), sender)
+}
+
+/// No socket buffer holds the first chunk, so hyper waits to write it, and does not poll the body.
+fn blocking_body() -> Body {
+    Body::from_stream(stream::iter([io::Result::Ok(vec![0; 64 << 20])]).chain(stream::pending()))
 }
 
 fn upload(path: &str, body: Body) -> (Request<Body>, Input) {
@@ -35,10 +41,24 @@ fn upload(path: &str, body: Body) -> (Request<Body>, Input) {
 
 /// Sends a request, and returns the server's socket once the headers have arrived.
 async fn send(request: Request<Body>) -> TcpStream {
+    let (api_server, listener) = server_that_does_not_read().await;
+    send_to(&api_server, &listener, request).await
+}
+
+async fn server_that_does_not_read() -> (ApiServer, TcpListener) {
     let (_, ca) = acceptor_and_ca();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     let api_server = ApiServer::new(&anonymous_config(&url, Some(&ca)).unwrap()).unwrap();
+    (api_server, listener)
+}
+
+async fn send_to(
+    api_server: &ApiServer,
+    listener: &TcpListener,
+    request: Request<Body>,
+) -> TcpStream {
+    let api_server = api_server.clone();
     tokio::spawn(async move { api_server.send(request).await.map(drop) });
 
     let (mut socket, _) = listener.accept().await.unwrap();
@@ -49,6 +69,15 @@ async fn send(request: Request<Body>) -> TcpStream {
 /// Returns the number of bytes that arrive until the connection is closed or reset.
 async fn read_rest(socket: &mut TcpStream) -> io::Result<u64> {
     timeout(TIMEOUT, copy(socket, &mut sink())).await.unwrap()
+}
+
+/// Does not read, because the rest of the data could then arrive before the reset.
+async fn assert_is_reset(socket: &TcpStream) {
+    let failure = timeout(TIMEOUT, socket.ready(Interest::ERROR)).await;
+    failure.unwrap().unwrap();
+
+    let error = socket.take_error().unwrap().unwrap();
+    assert_eq!(error.kind(), io::ErrorKind::ConnectionReset);
 }
 
 #[test]
@@ -96,15 +125,27 @@ async fn cancelling_a_stalled_write_closes_its_pooled_connection() {
 
 #[tokio::test]
 async fn cancelling_an_upload_resets_the_socket_of_a_hung_pod() {
-    // No socket buffer holds this chunk, so hyper waits to write it, and does not poll the body.
-    let chunks = stream::iter([io::Result::Ok(vec![0; 64 << 20])]).chain(stream::pending());
-    let (request, input) = upload(POD, Body::from_stream(chunks));
-    let mut socket = send(request).await;
+    let (request, input) = upload(POD, blocking_body());
+    let socket = send(request).await;
 
     drop(input);
 
-    let error = read_rest(&mut socket).await.unwrap_err();
-    assert_eq!(error.kind(), io::ErrorKind::ConnectionReset);
+    assert_is_reset(&socket).await;
+}
+
+#[tokio::test]
+async fn write_behind_many_stalled_ones_can_be_reset() {
+    let (api_server, listener) = server_that_does_not_read().await;
+    let mut writes = Vec::new();
+    for _ in 0..=MAX_POOLED_UPLOADS {
+        let (request, input) = upload("/api/v1/namespaces", blocking_body());
+        writes.push((input, send_to(&api_server, &listener, request).await));
+    }
+    let (input, socket) = writes.pop().unwrap();
+
+    drop(input);
+
+    assert_is_reset(&socket).await;
 }
 
 #[tokio::test]
