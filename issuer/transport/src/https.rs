@@ -11,6 +11,7 @@ use gatepass_http::{CONNECT_TIMEOUT, tls};
 
 /// Timeout for a whole request, including a new connection.
 const REQUEST_TIMEOUT: Duration = CONNECT_TIMEOUT.saturating_add(Duration::from_secs(5));
+const SIGNER_IDLE_TIMEOUT: Duration = Duration::from_secs(90);
 pub const USER_AGENT: &str = concat!("gatepass-issuer/", env!("CARGO_PKG_VERSION"));
 
 #[derive(Debug, thiserror::Error)]
@@ -38,7 +39,20 @@ pub fn client_builder() -> reqwest::ClientBuilder {
 /// Builds a client that trusts only the CAs in `ca_bundle` (PEM), or the system's CAs if that is
 /// `None`.
 pub fn client(ca_bundle: Option<&str>) -> Result<reqwest::Client, ClientError> {
-    let mut builder = client_builder();
+    build(client_builder(), ca_bundle)
+}
+
+/// Like [`client`], but keeps an idle connection, so that certificates are still signed while DNS
+/// fails. The server may close that connection just as it is reused, so the caller must retry.
+pub fn signer_client(ca_bundle: Option<&str>) -> Result<reqwest::Client, ClientError> {
+    let builder = client_builder().pool_idle_timeout(SIGNER_IDLE_TIMEOUT);
+    build(builder, ca_bundle)
+}
+
+fn build(
+    mut builder: reqwest::ClientBuilder,
+    ca_bundle: Option<&str>,
+) -> Result<reqwest::Client, ClientError> {
     if let Some(pem) = ca_bundle {
         builder = builder.tls_backend_preconfigured(tls::client_config(pem)?);
     }

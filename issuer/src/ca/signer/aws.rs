@@ -93,7 +93,7 @@ impl Aws {
             region: region.to_owned(),
             kms: endpoint(&self.url, "kms")?,
             sts: endpoint(&self.sts_url, "sts")?,
-            http: https::client(self.certificate_authority.as_deref())?,
+            http: https::signer_client(self.certificate_authority.as_deref())?,
             credentials: CredentialCache::new(),
         })
     }

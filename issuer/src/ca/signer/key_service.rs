@@ -216,7 +216,14 @@ pub(super) enum RequestError {
 pub(super) async fn response_body(
     request: RequestBuilder,
 ) -> Result<Zeroizing<String>, RequestError> {
-    let response = request.send().await?;
+    // The server may have closed an idle connection just as the request was sent on it.
+    let was_cut = |error: &reqwest::Error| !error.is_connect() && !error.is_timeout();
+    let second_attempt = request.try_clone();
+    let response = match (request.send().await, second_attempt) {
+        (Err(error), Some(request)) if was_cut(&error) => request.send().await?,
+        (response, _) => response?,
+    };
+
     match (response.status(), response.text().await?) {
         (status, text) if status.is_success() => Ok(text.into()),
         (status, text) => Err(RequestError::Status(
@@ -241,4 +248,38 @@ pub(super) fn json_string(response: &str, pointer: &str) -> Result<String, BoxEr
     Ok(value
         .ok_or(format!("the JSON response has no string at {pointer}"))?
         .to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use gatepass_transport::https;
+    use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn repeats_a_request_once_if_its_connection_is_closed() {
+        let _ = gatepass_http::tls::provider().install_default();
+        for (closed_connections, succeeds) in [(1, true), (2, false)] {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let url = format!("http://{}", listener.local_addr().unwrap());
+            tokio::spawn(async move {
+                for connection in 0.. {
+                    let (mut stream, _) = listener.accept().await.unwrap();
+                    let mut lines = BufReader::new(&mut stream).lines();
+                    while !lines.next_line().await.unwrap().unwrap().is_empty() {}
+                    if connection >= closed_connections {
+                        let response = b"HTTP/1.1 204 No Content\r\n\r\n";
+                        stream.write_all(response).await.unwrap();
+                    }
+                }
+            });
+            let client = https::client_builder().no_proxy().https_only(false);
+
+            let response = response_body(client.build().unwrap().get(url)).await;
+
+            assert_eq!(response.is_ok(), succeeds);
+        }
+    }
 }

@@ -70,7 +70,7 @@ impl Vault {
         };
         Ok(Client {
             vault,
-            http: https::client(self.certificate_authority.as_deref())?,
+            http: https::signer_client(self.certificate_authority.as_deref())?,
             credentials: CredentialCache::new(),
         })
     }
