@@ -96,6 +96,22 @@ impl ProbedRoute {
         }
     }
 
+    /// A gateway whose probe was abandoned after `limit`.
+    pub fn unanswered_gateway(endpoint: Endpoint, limit: std::time::Duration) -> Self {
+        let reason = format!(
+            "{} has not responded within {} s",
+            Escaped(&endpoint.url),
+            limit.as_secs()
+        );
+        Self {
+            endpoint,
+            is_gateway: true,
+            time: None,
+            is_silent: true,
+            verdict: Acceptance::refuses(reason, CHECK_NETWORK),
+        }
+    }
+
     /// The term for this server in messages.
     pub fn noun(&self) -> &'static str {
         if self.is_gateway {

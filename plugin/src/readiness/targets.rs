@@ -2,16 +2,21 @@
 //! cluster also by its own server and CA. `open` needs access to each cluster by any route, and a
 //! drill needs the server that the kit was made for to accept it by the route that kubectl takes.
 
-use std::time::Instant;
+use std::sync::mpsc;
+use std::thread;
+use std::time::{Duration, Instant};
 
 use gatepass_break_glass::issuers::Issuers;
 use gatepass_break_glass::kit::{Kit, Server, pinned_ca};
+use gatepass_client::os::runtime::block_on;
 use gatepass_client::text::escape::Escaped;
 use gatepass_client::text::hints::SETUP_HINT;
 use gatepass_client::text::server::same_url;
 use time::OffsetDateTime;
+use tokio::sync::watch;
 
 use crate::break_glass::error::BreakGlassError;
+use crate::break_glass::probe::{self, PROBE_TIMEOUT};
 use crate::break_glass::route::{Acceptance, Obstacle, ProbedRoute};
 use crate::break_glass::{clocks, kubeconfig_entry};
 use crate::credential::invocation::Invocation;
@@ -42,17 +47,44 @@ pub struct KitTarget<'a> {
 impl<'a> KitTargets<'a> {
     /// Probes all routes in parallel.
     pub async fn probe(kit: &'a Kit, kit_arg: &'a str, selection: &'a Selection) -> Self {
+        Self::probe_within(None, kit, kit_arg, selection).await
+    }
+
+    /// Like [`Self::probe`]. Once one route has accepted the kit, no other route is waited for
+    /// longer than `limit`. Until then, there is no limit, because slow DNS delays all routes.
+    pub async fn probe_within(
+        limit: Option<Duration>,
+        kit: &'a Kit,
+        kit_arg: &'a str,
+        selection: &'a Selection,
+    ) -> Self {
+        let has_ready_route = watch::Sender::new(false);
+        let limit_reached = async || {
+            let limit = limit?;
+            tokio::time::sleep(limit).await;
+            has_ready_route.subscribe().wait_for(|it| *it).await.ok()?;
+            Some(limit)
+        };
+
         let candidates = match kit.server() {
             Some(server) => Candidate::for_cluster(server, selection),
             None => selection.contexts.iter().map(Candidate::from).collect(),
         };
         let probe = async |candidate: &Candidate<'a>| {
+            let route = tokio::select! {
+                biased;
+                route = candidate.probe(kit, kit_arg) => route,
+                Some(limit) = limit_reached() => candidate.unanswered(limit),
+            };
             let target = KitTarget {
                 name: candidate.name,
                 context: candidate.context,
-                route: candidate.probe(kit, kit_arg).await,
+                route,
                 is_required: kit.payload().fleet,
             };
+            if target.accepts() {
+                has_ready_route.send_replace(true);
+            }
             (target, Instant::now())
         };
 
@@ -73,6 +105,30 @@ impl<'a> KitTargets<'a> {
             all.retain(|target| target.is_required || target.belongs_to(server));
         }
         Self { kit, kit_arg, all }
+    }
+
+    /// Probes the silent routes again while `work` runs. Those that respond no longer count as
+    /// silent, so later requests wait for them.
+    pub fn keep_probing_during<T>(&mut self, work: impl FnOnce() -> T) -> T {
+        let routes = self.all.iter_mut().flat_map(|target| &mut target.route);
+        let mut silent: Vec<_> = routes.filter(|route| route.is_silent).collect();
+        let endpoints = silent.iter().map(|route| route.endpoint.clone());
+        let endpoints: Vec<_> = endpoints.enumerate().collect();
+
+        let (sender, responded) = mpsc::channel();
+        thread::spawn(move || {
+            block_on(for_each_cluster(&endpoints, async |(index, endpoint)| {
+                if probe::probe(endpoint, PROBE_TIMEOUT).await.is_ok() {
+                    let _ = sender.send(*index);
+                }
+            }))
+        });
+
+        let result = work();
+        for index in responded.try_iter() {
+            silent[index].is_silent = false;
+        }
+        result
     }
 
     /// The issuers that a fleet's certificate lists. They include those that failed their probe,
@@ -249,6 +305,13 @@ impl<'a> Candidate<'a> {
 
     fn has_route_of(&self, other: &Self) -> bool {
         matches!((&self.endpoint, &other.endpoint), (Ok(own), Ok(other)) if own.is_same_route(other))
+    }
+
+    fn unanswered(&self, limit: Duration) -> Result<ProbedRoute, Obstacle> {
+        Ok(ProbedRoute::unanswered_gateway(
+            self.endpoint.clone()?,
+            limit,
+        ))
     }
 
     async fn probe(&self, kit: &Kit, kit_arg: &str) -> Result<ProbedRoute, Obstacle> {

@@ -164,6 +164,30 @@ fn run_printed_revoke_command(machine: &Machine, opened: &CommandOutput) {
 }
 
 #[test]
+fn ceremony_begins_without_a_silent_gateway_which_may_still_join() {
+    let dir = DIRS.dir("silent");
+    let idp = Idp::start(&dir.join("idp"));
+    let cluster = DIRS.shared_cluster();
+    let [eu, us] = ["eu", "us"].map(|name| start_gateway(&dir, name, &idp, cluster));
+    let quorum = create_fleet(&dir, &idp, &[(&eu, "prod"), (&us, "prod")]);
+    cluster.bind_break_glass();
+    for issuer in [&eu, &us] {
+        opt_in(issuer, &quorum);
+    }
+    us.signal("STOP");
+
+    let mut requester = quorum.start_with_share("alice", &open_args(&["--all-contexts"]));
+    requester.wait_for("has not responded within 5 s");
+    let request = requester.next_message();
+    us.signal("CONT");
+    let (_approver, response) = quorum.approve_request("bob", &request);
+    requester.send(&response);
+
+    let opened = requester.finish().expect_ok();
+    assert_row(&opened, "us", "open; its audit log has the reason");
+}
+
+#[test]
 #[ignore = "tools: needs three control planes and jq"]
 fn one_ceremony_opens_two_of_three_clusters() {
     const REASON: &str = "IdP down – prüfen, \"ticket\" 4711";

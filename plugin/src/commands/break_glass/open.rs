@@ -37,6 +37,9 @@ use crate::cli::break_glass::{CeremonyArgs, DrillArgs, OpenArgs};
 use crate::readiness::selection::Selection;
 use crate::readiness::targets::KitTargets;
 
+/// How long one silent gateway may delay an emergency in a fleet.
+const FLEET_PROBE_LIMIT: std::time::Duration = std::time::Duration::from_secs(5);
+
 /// Requests a certificate from a quorum and opens an emergency session with it.
 pub(super) fn open(
     args: &OpenArgs,
@@ -53,7 +56,8 @@ pub(super) fn open(
         return Err(BreakGlassError::Usage("--for must be between 10m and 1h".into()).into());
     }
 
-    let (targets, offset) = probe(&kit, &kit_arg, &selection, ctx)?;
+    let limit = kit.payload().fleet.then_some(FLEET_PROBE_LIMIT);
+    let (mut targets, offset) = probe(limit, &kit, &kit_arg, &selection, ctx)?;
     let issuers = targets.issuers()?;
     outcomes::print_probes(&targets, ctx);
     outcomes::suggest_other_kits(&targets, ctx);
@@ -77,7 +81,8 @@ pub(super) fn open(
         issuers,
         offset,
     };
-    let grant = run_ceremony(&kit, &proposal, &args.ceremony, ctx, out)?;
+    let grant =
+        targets.keep_probing_during(|| run_ceremony(&kit, &proposal, &args.ceremony, ctx, out))?;
 
     let certificate = grant
         .certificate
@@ -205,7 +210,7 @@ pub(super) fn drill(
     create_private_dir(&ctx.paths.break_glass_dir())?;
     check_writable(&ctx.paths.break_glass_dir())?;
 
-    let (targets, offset) = probe(&kit, &kit_arg, &selection, ctx)?;
+    let (targets, offset) = probe(None, &kit, &kit_arg, &selection, ctx)?;
     let proposal = Proposal {
         requester: &requester,
         kind: RequestKind::Drill {},
@@ -232,12 +237,13 @@ fn kit_argument(kit: &Kit, args: &CeremonyArgs, ctx: &BreakGlassContext<'_>) -> 
 
 /// Probes the kit's routes, and returns them with the result of [`clock_offset`].
 fn probe<'a>(
+    limit: Option<std::time::Duration>,
     kit: &'a Kit,
     kit_arg: &'a str,
     selection: &'a Selection,
     ctx: &BreakGlassContext<'_>,
 ) -> Result<(KitTargets<'a>, Duration), Error> {
-    let mut targets = block_on(KitTargets::probe(kit, kit_arg, selection))?;
+    let mut targets = block_on(KitTargets::probe_within(limit, kit, kit_arg, selection))?;
     if targets.all.iter().all(|target| target.route.is_err()) {
         outcomes::print_probes(&targets, ctx);
         let message = "none of the selected contexts can use a fleet kit; see above";
