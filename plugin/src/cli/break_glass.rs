@@ -167,8 +167,8 @@ pub struct HolderArgs {
 
 #[derive(Clone, Debug, Args)]
 pub struct InitArgs {
-    /// A holder and the public key that encrypts their share file; repeat for each holder, and for
-    /// each additional key of a holder
+    /// A holder and the public key that encrypts their share file, or a file with such keys; repeat
+    /// for each holder, and for each additional key of a holder
     #[arg(long = "holder", value_name = "NAME=KEY", required = true)]
     pub holders: Vec<String>,
     /// Number of holders required for a quorum; at least 2

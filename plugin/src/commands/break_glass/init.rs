@@ -4,7 +4,7 @@ mod algorithm;
 mod instructions;
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use gatepass_break_glass::event::Event;
@@ -253,7 +253,7 @@ fn cluster_entry(
     Ok(ClusterEntry { name, server })
 }
 
-/// Parses `NAME=KEY`. A key that ends in `.pub` is the path of a file with a key on each line.
+/// Parses `NAME=KEY`. `KEY` may also be the path of a file with a key on each line.
 fn parse_holder(text: &str) -> Result<(Name, Vec<String>), BreakGlassError> {
     let Some((name, key)) = text.split_once('=') else {
         return Err(BreakGlassError::Usage(format!(
@@ -263,7 +263,9 @@ fn parse_holder(text: &str) -> Result<(Name, Vec<String>), BreakGlassError> {
     };
     let name = Name::try_from(name.to_owned())?;
 
-    let text = if key.ends_with(".pub") {
+    // A missing `.pub` file gets an error that names the file, and not one about an invalid key.
+    let is_file = key.ends_with(".pub") || Path::new(key).exists();
+    let text = if is_file {
         read_text(key.as_ref())?
     } else {
         key.to_owned()
@@ -285,6 +287,19 @@ fn parse_holder(text: &str) -> Result<(Name, Vec<String>), BreakGlassError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn reads_a_holders_keys_from_a_file_of_any_name() {
+        let dir = tempfile::tempdir().unwrap();
+        for name in ["alice.pub", "ALICE.PUB", "alice.keys", "alice"] {
+            let path = dir.path().join(name);
+            fs::write(&path, "first key\nsecond key\n").unwrap();
+
+            let (_, keys) = parse_holder(&format!("alice={}", path.display())).unwrap();
+
+            assert_eq!(keys, ["first key", "second key"], "{name}");
+        }
+    }
 
     #[test]
     fn removes_written_files_on_failure() {
