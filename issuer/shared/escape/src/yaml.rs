@@ -1,13 +1,26 @@
-//! Quotes the strings that Go's YAML library writes without quotes, but that serde-saphyr does not
-//! read as strings.
-//!
-//! kubectl writes kubeconfigs with that library, and Helm writes the issuer's configuration with
-//! it.
+//! Helps serde-saphyr with the YAML that other programs produce.
 
 use serde_saphyr::granit_parser::{Event, Parser, ScalarStyle};
 
-/// Returns `yaml` with quotes around those strings. Line numbers stay the same. A syntax error is
-/// left for the caller's parser to report.
+/// Adds a note to the `error` of parsing `yaml` if that text has a no-break space. Wikis and chats
+/// insert that character, YAML does not treat it as a space, and editors do not show it.
+pub fn note_no_break_space(error: String, yaml: &str) -> String {
+    let is_comment = |line: &str| line.trim_start_matches(' ').starts_with('#');
+    let has_space = |line: &str| line.contains('\u{a0}') && !is_comment(line);
+    match yaml.lines().position(has_space) {
+        Some(index) => format!(
+            "{error}. Line {} has a no-break space (U+00A0): replace it with an ordinary space",
+            index + 1
+        ),
+        None => error,
+    }
+}
+
+/// Quotes the strings that Go's YAML library writes without quotes, but that serde-saphyr does not
+/// read as strings. kubectl writes kubeconfigs with that library, and Helm writes the issuer's
+/// configuration with it.
+///
+/// Line numbers stay the same. A syntax error is left for the caller's parser to report.
 pub fn quote_go_strings(yaml: &str) -> String {
     let mut quoted = String::with_capacity(yaml.len());
     let mut copied = 0;

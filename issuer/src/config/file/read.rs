@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use gatepass_escape::yaml::{note_no_break_space, quote_go_strings};
 use serde_saphyr::UserMessageFormatter;
 
 use super::{Configuration, Webhooks};
@@ -57,7 +58,14 @@ impl Configuration {
 
     /// Parses the configuration without reading the files that it refers to.
     pub(in crate::config) fn parse_without_files(text: &str) -> Result<Self, InvalidSetting> {
-        let text = gatepass_escape::yaml::quote_go_strings(text);
+        Self::parse_yaml(text).map_err(|problem| InvalidSetting {
+            reason: note_no_break_space(problem.reason, text),
+            ..problem
+        })
+    }
+
+    fn parse_yaml(text: &str) -> Result<Self, InvalidSetting> {
+        let text = quote_go_strings(text);
         // Omit the source snippet from the parser's error, because the quoted lines could contain a
         // private key.
         let value = serde_saphyr::from_str(&text).map_err(|error| {

@@ -218,6 +218,13 @@ fn suggests_quotes_only_where_they_help() {
 }
 
 #[test]
+fn names_a_no_break_space() {
+    let problem = Fixture::new().problem("flows: [browser]", "flows:\u{a0}[browser]");
+
+    assert!(problem.contains("has a no-break space"), "{problem}");
+}
+
+#[test]
 fn rejects_malformed_documents() {
     let fixture = Fixture::new();
     assert!(

@@ -4,7 +4,7 @@ use std::env::home_dir;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use gatepass_escape::yaml::quote_go_strings;
+use gatepass_escape::yaml::{note_no_break_space, quote_go_strings};
 use gatepass_text::Reader;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
@@ -37,10 +37,13 @@ pub fn from_yaml<T: DeserializeOwned>(text: &str) -> Result<T, String> {
                 error.into_inner()
             })
         });
-    parsed.map_err(|error| match &*key {
-        // The error concerns the whole document.
-        "" | "." | "?" => yaml_error_message(&error),
-        key => format!("{key}: {}", yaml_error_message(&error)),
+    parsed.map_err(|error| {
+        let message = note_no_break_space(yaml_error_message(&error), text);
+        match &*key {
+            // The error concerns the whole document.
+            "" | "." | "?" => message,
+            key => format!("{key}: {message}"),
+        }
     })
 }
 
@@ -80,7 +83,7 @@ fn parse_documents(text: &str, duplicate_keys: DuplicateKeyPolicy) -> io::Result
     options.duplicate_keys = duplicate_keys;
     options.legacy_octal_numbers = true;
     serde_saphyr::from_multiple_with_options(&quote_go_strings(text), options)
-        .map_err(|error| io::Error::other(yaml_error_message(&error)))
+        .map_err(|error| io::Error::other(note_no_break_space(yaml_error_message(&error), text)))
 }
 
 /// Raises the YAML parser's limits. The defaults would reject the fleet file and the kubeconfig of
@@ -112,6 +115,19 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn errors_name_a_no_break_space_outside_comments() {
+        type Settings = std::collections::BTreeMap<String, String>;
+        let text = "# a\u{a0}comment\nlog: debug\nstore:\u{a0}file\nflow: paste\n";
+
+        for error in [
+            from_yaml::<Settings>(text).unwrap_err(),
+            yaml_documents(text).unwrap_err().to_string(),
+        ] {
+            assert!(error.contains("Line 3 has a no-break space"), "{error}");
+        }
+    }
 
     #[test]
     fn expands_only_leading_tilde() {
