@@ -64,9 +64,10 @@ pub enum CommandError {
     /// service account.
     #[error("revocation: {0}")]
     Store(#[from] ConnectError),
-    /// `check` found problems and has already printed them.
-    #[error("{0} of the checks failed")]
-    ChecksFailed(usize),
+    /// `check` has already printed the problems. Their names are repeated, because the log of a job
+    /// may show only the last lines.
+    #[error("{} of the checks failed\nfailed: {}", .0.len(), .0.join("; "))]
+    ChecksFailed(Vec<String>),
     #[error(
         "failed to initialize TLS, because another crypto provider is already installed: this is a \
          bug, please report it"
@@ -227,6 +228,7 @@ fn offline_problems(
         .map(|problem| CheckResult::Failed(problem.to_string()))
         .chain(scope_warnings.into_iter().map(CheckResult::Warning))
         .chain(check::pasted::check(&config.cluster))
+        .chain(check::sudo_groups::check(&config.cluster))
         .chain(rotate::check_schedule(&config.keys))
         .chain(check::keys::check_undone_changes(
             &config.keys.dropped,
@@ -246,14 +248,15 @@ fn report_results(results: &[CheckResult]) -> Result<(), CommandError> {
         .map(|result| check::screen::format(result, screen) + "\n")
         .collect();
     write_check_output(&lines)?;
-    match results
+
+    let failed: Vec<_> = results
         .iter()
-        .filter(|result| matches!(result, CheckResult::Failed(_)))
-        .count()
-    {
-        0 => Ok(()),
-        failed => Err(CommandError::ChecksFailed(failed)),
+        .filter_map(CheckResult::name_if_failed)
+        .collect();
+    if failed.is_empty() {
+        return Ok(());
     }
+    Err(CommandError::ChecksFailed(failed))
 }
 
 /// The exit code of `check` is its verdict, even if a reader such as `head` has stopped reading.

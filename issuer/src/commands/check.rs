@@ -14,6 +14,7 @@ mod proxy;
 mod replicas;
 pub(super) mod required_claims;
 pub(super) mod screen;
+pub(super) mod sudo_groups;
 mod verbs;
 
 use std::error::Error;
@@ -55,6 +56,15 @@ pub enum CheckResult {
 use CheckResult::{Failed, Passed, Warning};
 
 impl CheckResult {
+    /// A message begins with the name of what was checked.
+    pub(super) fn name_if_failed(&self) -> Option<String> {
+        let Failed(message) = self else {
+            return None;
+        };
+        let (name, _) = message.split_once(": ").unwrap_or((message, ""));
+        Some(sanitize(name, 200).into_owned())
+    }
+
     /// The word that starts the result's line.
     fn label(&self) -> &'static str {
         match self {
@@ -218,8 +228,10 @@ async fn check_issuer(cluster: &Cluster) -> CheckResult {
         ));
     }
     Warning(format!(
-        "{name}: unreachable ({cause}). The issuer is not running yet, or this URL does not route \
-         to it"
+        "{name}: unreachable ({cause}). The issuer is not running yet, this URL does not route \
+         to it, or a firewall refuses this address. In a pod, expect this warning if \
+         service.loadBalancerSourceRanges lacks the pods' network, and test the URL with `kubectl \
+         gatepass doctor` instead"
     ))
 }
 

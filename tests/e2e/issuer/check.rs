@@ -180,11 +180,21 @@ fn online_check_reports_failures_with_fixes() {
     let unknown_client_advice = ["nobody", "clientId"];
     assert_line(&output, "FAILED   login", &unknown_client_advice);
     assert_line(&output, "WARNING  claim group", &["`groups`"]);
-    assert_line(&output, "WARNING  issuer", &["not running yet"]);
+    assert_line(
+        &output,
+        "WARNING  issuer",
+        &["not running yet", "loadBalancerSourceRanges"],
+    );
     assert_line(
         &output,
         "FAILED   API server",
         &["--client-ca-file", "#trust-a-ca"],
+    );
+    let last_line = output.lines().last().expect("a line");
+    assert_line(
+        last_line,
+        "failed: ",
+        &["login with client ID nobody; API server"],
     );
 }
 

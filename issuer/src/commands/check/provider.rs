@@ -14,6 +14,7 @@ use gatepass_http::oauth;
 use gatepass_http::oauth::login_probe::{
     LoginRequest, PLACEHOLDER, Verdict, loopback_redirect_uri,
 };
+use gatepass_transport::https::root_cause;
 use oauth2::{
     AsyncHttpClient as _, AuthorizationCode, PkceCodeVerifier, RedirectUrl, RequestTokenError,
     TokenUrl,
@@ -27,6 +28,9 @@ use super::CheckResult::{self, Failed, Passed, Warning};
 use super::{CheckOutcome, check_result};
 use crate::oidc::code_flow::TokenTransport;
 use crate::oidc::jwks::{FetchError, Fetcher, supported_scopes};
+
+const AUTHORIZATION_ENDPOINT: &str = "authorization_endpoint";
+const TOKEN_ENDPOINT: &str = "token_endpoint";
 
 /// The configuration key of the browser login.
 const WEB_KEY: &str = "web";
@@ -245,8 +249,9 @@ struct LoginProbe<'a> {
 
 impl LoginProbe<'_> {
     async fn check(&self) -> CheckOutcome {
+        let endpoint = self.endpoint(AUTHORIZATION_ENDPOINT)?;
         let request = LoginRequest {
-            endpoint: &self.endpoint("authorization_endpoint")?,
+            endpoint: &endpoint,
             client_id: &self.client.id,
             redirect_uri: &self.redirect_uri,
             scopes: &self.scopes,
@@ -257,7 +262,9 @@ impl LoginProbe<'_> {
             response.map(|response| (response.status(), response.headers().clone()))
         };
 
-        let verdict = request.probe(get).await?;
+        let verdict = request.probe(get).await;
+        let verdict =
+            verdict.map_err(|error| unreachable(AUTHORIZATION_ENDPOINT, &endpoint, &error))?;
         let is_client_known = matches!(verdict, Verdict::Accepted);
         let message = match verdict {
             Verdict::Accepted => "the provider accepts the client ID, redirect URI and scopes",
@@ -333,8 +340,9 @@ impl LoginProbe<'_> {
     /// Tries to redeem a made-up authorization code. The provider's error reveals whether the
     /// client secret is missing or wrong, in which case this returns the problem.
     async fn check_client_auth(&self) -> Result<Option<String>, Box<dyn Error>> {
+        let endpoint = self.endpoint(TOKEN_ENDPOINT)?;
         let client = oauth::client(&self.client.id, self.secret)
-            .set_token_uri(TokenUrl::from_url(self.endpoint("token_endpoint")?))
+            .set_token_uri(TokenUrl::from_url(endpoint.clone()))
             .set_redirect_uri(RedirectUrl::new(self.redirect_uri.clone())?);
         let request = client
             .exchange_code(AuthorizationCode::new(PLACEHOLDER.into()))
@@ -355,7 +363,7 @@ impl LoginProbe<'_> {
             Ok::<_, reqwest::Error>(response)
         };
         if let Err(RequestTokenError::Request(error)) = request.request_async(&send).await {
-            return Err(error.into());
+            return Err(unreachable(TOKEN_ENDPOINT, &endpoint, &error).into());
         }
 
         Ok(is_rejected.get().then(|| self.explain_client_rejection()))
@@ -377,10 +385,27 @@ impl LoginProbe<'_> {
 
     fn endpoint(&self, name: &str) -> Result<Url, Box<dyn Error>> {
         let url = self.metadata.get(name).and_then(Value::as_str);
-        Ok(url
-            .ok_or_else(|| format!("the provider's metadata has no `{name}`"))?
-            .parse()?)
+        let url = url.ok_or_else(|| format!("the provider's metadata has no `{name}`"))?;
+        let url = Url::parse(url).map_err(|error| format!("its `{name}` is invalid: {error}"))?;
+        if url.scheme() != "https" {
+            return Err(format!(
+                "the provider's `{name}` is on {}, which is not https. If the provider is behind a \
+                 proxy, configure its public URL there",
+                url.origin().ascii_serialization()
+            )
+            .into());
+        }
+        Ok(url)
     }
+}
+
+/// A provider's endpoints may be on other hosts than its own URL.
+fn unreachable(name: &str, endpoint: &Url, error: &(dyn Error + 'static)) -> String {
+    format!(
+        "cannot reach the provider's `{name}` on {}: {}",
+        endpoint.origin().ascii_serialization(),
+        root_cause(error)
+    )
 }
 
 #[cfg(test)]

@@ -59,6 +59,26 @@ async fn run_check_with(
 }
 
 #[tokio::test]
+async fn names_an_unusable_endpoint_and_its_origin() {
+    let provider = FakeProvider::start().await;
+
+    for (url, problem) in [
+        (
+            "http://127.0.0.1:1/auth",
+            "is on http://127.0.0.1:1, which is not https",
+        ),
+        ("https://127.0.0.1:1/auth", "on https://127.0.0.1:1: "),
+    ] {
+        let output = run_check(&provider, json!({"authorization_endpoint": url})).await;
+
+        assert!(
+            output.contains(&format!("`authorization_endpoint` {problem}")),
+            "{output}"
+        );
+    }
+}
+
+#[tokio::test]
 async fn names_the_chain_if_the_certificate_cannot_be_verified() {
     let provider = FakeProvider::start().await;
     let other_ca = FakeProvider::start().await.ca.clone();
