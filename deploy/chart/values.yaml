@@ -37,7 +37,8 @@ idp:
   # scopes: [openid]
   # The port in the redirect URI `http://127.0.0.1:PORT/callback`, if the provider requires an exact match. Defaults to any free port.
   # redirectPort: 28517
-  # Additional parameters for the authorization request.
+  # Additional parameters for the authorization request. If you change one that selects a tenant, such as `organization`, every user must
+  # repeat `setup`.
   # parameters: {prompt: consent}
   # The allowed login flows. Defaults to `[browser]`.
   # flows: [browser, device]

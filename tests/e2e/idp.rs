@@ -11,3 +11,4 @@ mod nanoidp;
 mod pipelines;
 mod providers;
 mod second_factor;
+mod tenants;

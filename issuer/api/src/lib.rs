@@ -105,6 +105,18 @@ pub const LOGIN_PARAMETERS: [&str; 7] = [
     "ui_locales",
 ];
 
+/// The parameters that select a tenant, an organization or an upstream provider, and with it the
+/// account. A client sends them only with values that the user has seen and accepted.
+pub const TENANT_PARAMETERS: [&str; 7] = [
+    "connection",
+    "connector_id",
+    "domain_hint",
+    "hd",
+    "idp",
+    "kc_idp_hint",
+    "organization",
+];
+
 /// Whether an issuer may add this parameter to the plugin's OIDC authorization request.
 pub fn is_login_parameter(name: &str, value: &str) -> bool {
     // With `prompt=none`, the user would not see which account logs in.
@@ -263,7 +275,7 @@ pub struct IdentityProvider {
     /// The OAuth scopes to request.
     pub scopes: Vec<String>,
     /// Other parameters of the authorization request, such as `prompt`; only those in
-    /// [`LOGIN_PARAMETERS`].
+    /// [`LOGIN_PARAMETERS`] and [`TENANT_PARAMETERS`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub parameters: BTreeMap<String, String>,
     /// The port of the loopback redirect, for providers that match redirect URIs exactly. If

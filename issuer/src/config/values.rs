@@ -5,7 +5,7 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use gatepass_api::{LOGIN_PARAMETERS, is_login_parameter};
+use gatepass_api::{LOGIN_PARAMETERS, TENANT_PARAMETERS, is_login_parameter};
 use gatepass_core::encoding::escape::is_control;
 use gatepass_core::policy::mapping::{Expression, reserved_prefix};
 use gatepass_core::timestamp::parse_duration;
@@ -237,15 +237,20 @@ pub(super) fn parameters<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<BTreeMap<String, String>, D::Error> {
     let parameters = BTreeMap::<String, String>::deserialize(deserializer)?;
+    let is_allowed =
+        |name, value| is_login_parameter(name, value) || TENANT_PARAMETERS.contains(&name);
     match parameters
         .iter()
-        .find(|(name, value)| !is_login_parameter(name, value))
+        .find(|(name, value)| !is_allowed(name, value))
     {
         None => Ok(parameters),
         Some((name, _)) if name == "prompt" => Err(D::Error::custom(
             "`prompt` must not contain `none`: the user must see which account logs in",
         )),
-        Some((name, _)) => Err(D::Error::unknown_field(name, &LOGIN_PARAMETERS)),
+        Some((name, _)) => Err(D::Error::custom(format!(
+            "unknown field `{name}`, expected one of `{}`",
+            [LOGIN_PARAMETERS, TENANT_PARAMETERS].concat().join("`, `")
+        ))),
     }
 }
 

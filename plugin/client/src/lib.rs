@@ -17,7 +17,7 @@
 //! | [`issuer`], [`oidc`], [`ssh_agent`], [`exec_credential`] | Clients for the issuer, the identity provider and the SSH agent; kubectl's credential plugin protocol. |
 //! | [`config`] | Settings and trusted issuers. |
 //! | [`store`], [`session`], [`http`] | Secret storage, the login session and the HTTP client. |
-//! | [`os`], [`keys`] | Files, terminal, clock and platform differences; key pairs and digests. |
+//! | [`os`], [`keys`], [`tenant`] | Files, terminal, clock and platform differences; key pairs and digests; the tenant of a login. |
 //! | [`text`] | Parsing, terminal escaping and hints. |
 
 #![cfg_attr(
@@ -40,6 +40,7 @@ pub mod os;
 pub mod session;
 pub mod ssh_agent;
 pub mod store;
+pub mod tenant;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 pub mod text;

@@ -12,6 +12,7 @@ mod revoke;
 mod transport;
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::fmt;
 
 use aws_lc_rs::constant_time;
@@ -171,8 +172,8 @@ impl OidcError {
     }
 }
 
-/// How error messages refer to the token endpoint's response.
-const TOKEN_RESPONSE: &str = "token response";
+/// The token endpoint's name in error messages.
+const TOKEN_ENDPOINT: &str = "token";
 
 /// The tokens of a login or a refresh, after the ID token was checked.
 pub struct CheckedTokens {
@@ -288,11 +289,15 @@ impl Provider {
         let token_endpoint = metadata.token_endpoint.clone();
         let token_endpoint =
             token_endpoint.ok_or_else(|| metadata_error("it has no token endpoint"))?;
-        for endpoint in [&metadata.authorization_endpoint, &token_endpoint] {
+        for (name, endpoint) in [
+            ("authorization", &metadata.authorization_endpoint),
+            (TOKEN_ENDPOINT, &token_endpoint),
+        ] {
             if endpoint.scheme() != "https" {
-                return Err(metadata_error(
-                    "its discovery document has an endpoint that is not https",
-                ));
+                return Err(metadata_error(&format!(
+                    "its discovery document has a URL that is not https for the {name} endpoint: {}",
+                    endpoint.origin().ascii_serialization()
+                )));
             }
         }
 
@@ -324,12 +329,8 @@ impl Provider {
             .add_scopes(oauth::scopes(&requested.scopes))
             .add_extra_param("nonce", nonce);
 
-        // A malicious Gatepass issuer must not be able to override `nonce`, `redirect_uri` or other
-        // parameters that protect the login.
-        for (name, value) in &requested.parameters {
-            if is_login_parameter(name, value) {
-                request = request.add_extra_param(name.clone(), value.clone());
-            }
+        for (name, value) in self.login_parameters(requested) {
+            request = request.add_extra_param(name, value);
         }
 
         let (url, state) = request.url();
@@ -341,6 +342,15 @@ impl Provider {
             nonce: nonce.to_owned(),
             scopes: requested.scopes.clone(),
         }
+    }
+
+    /// A malicious Gatepass issuer must not be able to override `nonce`, `redirect_uri` or other
+    /// parameters that protect the login, or to select another tenant than the pinned one.
+    fn login_parameters(&self, requested: &IdentityProvider) -> BTreeMap<String, String> {
+        let mut parameters = requested.parameters.clone();
+        parameters.retain(|name, value| is_login_parameter(name, value));
+        parameters.extend(self.idp.tenant.parameters().clone());
+        parameters
     }
 
     /// Exchanges the redirect's authorization code for tokens.
@@ -357,7 +367,7 @@ impl Provider {
             .outcome
             .map_err(|error| for_login(OidcError::refused(&self.idp, &error)))?;
 
-        let transport = Transport::new(&self.idp, &self.http, TOKEN_RESPONSE);
+        let transport = Transport::new(&self.idp, &self.http, TOKEN_ENDPOINT);
         let response = self
             .client
             .exchange_code(AuthorizationCode::new(code))

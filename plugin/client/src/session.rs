@@ -8,6 +8,7 @@ use zeroize::Zeroizing;
 
 use crate::keys::{KeyError, SessionKey, random, sha256_base64url};
 use crate::os::clock::{from_unix, seconds};
+use crate::tenant::Tenant;
 
 /// A session as stored in the keyring. It is secret, because it contains the session key and the
 /// tokens.
@@ -33,6 +34,9 @@ pub struct Session {
     /// The OAuth scopes requested at login.
     #[serde(default)]
     pub scopes: Vec<String>,
+    /// The tenant that the login requested.
+    #[serde(default, skip_serializing_if = "Tenant::is_empty")]
+    pub tenant: Tenant,
     /// Refreshes trust only this CA, because another issuer that shares the session may name
     /// another. Some 0.1.0 plugins stored no CA.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -196,6 +200,7 @@ impl Session {
             login_token_iat: tokens.id_token.iat,
             login_token_exp: tokens.id_token.exp,
             scopes: tokens.scopes,
+            tenant: Tenant::default(),
             refreshed: None,
             idp_ca: None,
             cannot_refresh: None,
@@ -344,6 +349,14 @@ impl Session {
     pub fn is_fresh(&self, now: OffsetDateTime, max_token_age: Duration) -> bool {
         let age = now.truncate_to_second() - self.iat_and_exp().0;
         age <= max_token_age && !self.is_id_token_expired(now)
+    }
+
+    /// How much longer the issuer accepts the latest ID token. `now` is the issuer's time.
+    pub fn id_token_remaining(&self, now: OffsetDateTime, max_token_age: Duration) -> Duration {
+        let age = now - self.iat_and_exp().0;
+        self.id_token_lifetime()
+            .min(max_token_age)
+            .saturating_sub(age)
     }
 
     /// The `required` scopes that were not requested at login, separated by spaces. Returns `None`

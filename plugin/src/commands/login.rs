@@ -14,6 +14,7 @@ use gatepass_client::os::paths::Paths;
 use gatepass_client::os::runtime::block_on;
 use gatepass_client::session::{CannotRefresh, Session};
 use gatepass_client::store;
+use time::Duration;
 
 use crate::cli::LoginArgs;
 use crate::error::UsageError;
@@ -47,6 +48,8 @@ pub fn login(
 struct NewSession {
     credential: Credential,
     can_renew: bool,
+    /// How much longer the issuer accepts the login's ID token.
+    id_token_remaining: Duration,
     /// The name of the keyring backend that holds the session.
     backend: Option<&'static str>,
 }
@@ -83,11 +86,19 @@ async fn start_session(ctx: AuthContext<'_>, args: &LoginOptions) -> Result<NewS
         Ok(None) | Err(_) => false,
     };
     let (session, backend) = load_session().unwrap_or_default();
-    let can_renew = !omits_id_token && session.is_some_and(|session| session.can_refresh());
+    let can_renew = !omits_id_token && session.as_ref().is_some_and(Session::can_refresh);
+
+    // The login has updated the maximum token age and the clock offset.
+    let pins = ctx.trusted_issuers().find(ctx.issuer).ok().flatten();
+    let id_token_remaining = session.zip(pins).map(|(session, pins)| {
+        let now = ctx.clock.now() + pins.clock_offset();
+        session.id_token_remaining(now, pins.identity_provider.max_token_age())
+    });
 
     Ok(NewSession {
         credential,
         can_renew,
+        id_token_remaining: id_token_remaining.unwrap_or_default(),
         backend,
     })
 }
@@ -105,7 +116,10 @@ fn describe_session(session: &NewSession, settings: &Settings, clock: &dyn Clock
             None => "renews automatically".to_owned(),
         }
     } else {
-        let remaining = in_words(credential.remaining(clock.now()));
+        let session_remaining = credential.session_remaining(clock.now());
+        let renewable =
+            (session.id_token_remaining).min(session_remaining.unwrap_or(Duration::MAX));
+        let remaining = in_words(renewable.max(credential.remaining(clock.now())));
         format!("is valid for at least {remaining}, after which you must log in again")
     };
 

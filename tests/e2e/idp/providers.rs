@@ -176,6 +176,21 @@ fn session_lasts_a_day_at_every_provider() {
 }
 
 #[test]
+fn login_without_refresh_token_lasts_as_long_as_its_id_token() {
+    let world = World::with_setup(&DIRS, "no-refresh", |setup| {
+        setup.edit(|config| {
+            client_config(config)["parameters"] = json!({});
+            config["authentication"]["jwt"][0]["maxTokenAge"] = "1h".into();
+        });
+    });
+    world.idp.set(&json!({"ttl": {"IdToken": 2400}}));
+
+    let stderr = login(&world.machine("alice"), &world.issuer);
+
+    assert!(stderr.contains("valid for at least 3"), "{stderr}");
+}
+
+#[test]
 fn login_without_refresh_token_suggests_setting() {
     let mut world = world_with_client_setting("consent", "parameters", json!({}));
     let alice = world.machine("alice");

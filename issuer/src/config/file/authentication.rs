@@ -209,7 +209,8 @@ pub struct Client {
     #[serde(default, deserialize_with = "values::scopes")]
     pub scopes: Option<Vec<String>>,
     /// Additional authorization request parameters. For example, some providers issue refresh
-    /// tokens only with `prompt: consent`.
+    /// tokens only with `prompt: consent`. If you change a parameter that selects a tenant, such as
+    /// `organization`, every user must repeat `setup`.
     #[serde(default, deserialize_with = "values::parameters")]
     pub parameters: BTreeMap<String, String>,
     /// The port in the redirect URI `http://127.0.0.1:PORT/callback`, for providers that require an

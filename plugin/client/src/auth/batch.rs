@@ -31,7 +31,7 @@ pub struct Batch {
     /// The clusters' trusted issuers, by URL.
     issuers: HashMap<String, TrustedIssuer>,
     /// By profile, identity provider and client ID.
-    sessions: RefCell<HashMap<[String; 3], Rc<OnceCell<SharedSession>>>>,
+    sessions: RefCell<HashMap<[String; 4], Rc<OnceCell<SharedSession>>>>,
     /// The session lifetimes that issuers granted, by issuer URL. Contains only values that exceed
     /// the one in the trusted issuers file.
     lifetimes: RefCell<HashMap<String, Option<Duration>>>,
@@ -84,7 +84,9 @@ impl Batch {
         };
         check_settings(ctx, trusted)?;
         let idp = &trusted.identity_provider;
-        let cache_key = [&ctx.settings.profile, &idp.issuer, &idp.client_id].map(String::clone);
+        let tenant = idp.tenant.to_string();
+        let cache_key =
+            [&ctx.settings.profile, &idp.issuer, &idp.client_id, &tenant].map(String::clone);
         let session_cell = Rc::clone(self.sessions.borrow_mut().entry(cache_key).or_default());
         let shared = session_cell.get_or_init(|| self.load_session(ctx, trusted));
         match shared.await {

@@ -427,6 +427,7 @@ async fn start_session(
 
     let account = tokens.id_token.display_name.clone();
     let mut session = Session::new(commitment, tokens);
+    session.tenant = ctx.pins.identity_provider.tenant.clone();
     let ca = ctx.pins.identity_provider.ca(ctx.settings)?;
     session.idp_ca = Some(ca.map_or(LoginCa::System, LoginCa::Pem));
 

@@ -1,8 +1,8 @@
 //! The issuers that this machine trusts, and their pins.
 //!
 //! This works like ssh's `known_hosts`. Trusting an issuer pins its URL, CA, cluster ID, identity
-//! provider and client ID. No token is sent to an issuer before it is trusted, and no pin changes
-//! silently afterwards.
+//! provider, client ID and tenant. No token is sent to an issuer before it is trusted, and no pin
+//! changes silently afterwards.
 
 mod error;
 mod file;
@@ -20,6 +20,7 @@ use crate::config::settings::{IssuerUrl, Settings, SettingsError, read_pem};
 use crate::os::clock::{MAX_OFFSET, seconds};
 use crate::session::{LoginCa, MAX_AGE, ReplacedSession};
 use crate::store::Entry;
+use crate::tenant::Tenant;
 
 /// A trusted issuer's pins and the state recorded for it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -118,8 +119,8 @@ impl TrustedIssuer {
     }
 }
 
-/// The identity provider used with an issuer. The OIDC issuer URL and client ID are pinned; the
-/// scopes and maximum token age are those that the issuer reported at the last login.
+/// The identity provider used with an issuer. The OIDC issuer URL, client ID and tenant are pinned;
+/// the scopes and maximum token age are those that the issuer reported at the last login.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct PinnedIdp {
@@ -127,6 +128,8 @@ pub struct PinnedIdp {
     pub issuer: String,
     /// Gatepass's client ID at the provider.
     pub client_id: String,
+    #[serde(default, skip_serializing_if = "Tenant::is_empty")]
+    pub tenant: Tenant,
     /// The client secret, if the provider requires one. It is not confidential.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_secret: Option<String>,
@@ -145,6 +148,7 @@ impl PinnedIdp {
         Self {
             issuer: issuer.into(),
             client_id: client_id.into(),
+            tenant: Tenant::default(),
             client_secret: None,
             scopes: Vec::new(),
             certificate_authority: None,
@@ -248,6 +252,16 @@ pub fn check_pins<'i>(
             &offered_names.join(", "),
         )
     })?;
+
+    let tenant = Tenant::requested_by(matching_idp);
+    if tenant != idp.tenant {
+        let what = "the tenant at the identity provider";
+        return Err(pin_changed(
+            what,
+            &idp.tenant.to_string(),
+            &tenant.to_string(),
+        ));
+    }
 
     match matching_idp.binding {
         Binding::Required => Ok(matching_idp),

@@ -15,7 +15,7 @@ use oauth2::{
 use serde_json::Value;
 
 use super::transport::{Transport, is_refusal};
-use super::{ErrorKind, OidcError, Provider, TOKEN_RESPONSE};
+use super::{ErrorKind, OidcError, Provider, TOKEN_ENDPOINT};
 use crate::session::Tokens;
 
 /// A device authorization in progress.
@@ -34,7 +34,7 @@ impl Provider {
         nonce: &str,
         requested: &IdentityProvider,
     ) -> Result<DeviceAuthorization, OidcError> {
-        let transport = Transport::new(&self.idp, &self.http, "device authorization response");
+        let transport = Transport::new(&self.idp, &self.http, "device authorization");
         let (challenge, verifier) = PkceCodeChallenge::new_random_sha256();
         let mut verifier = Some(verifier);
         let mut result = self
@@ -84,6 +84,9 @@ impl Provider {
             .add_scopes(oauth::scopes(&requested.scopes))
             // RFC 8628 has no nonce. Keycloak copies it into the ID token; most others ignore it.
             .add_extra_param("nonce", nonce);
+        for (name, value) in self.idp.tenant.parameters() {
+            request = request.add_extra_param(name, value);
+        }
         if let Some(challenge) = challenge {
             request = request
                 .add_extra_param("code_challenge", challenge.as_str())
@@ -102,7 +105,7 @@ impl Provider {
         nonce: &str,
         requested: &IdentityProvider,
     ) -> Result<Tokens, OidcError> {
-        let transport = Transport::new(&self.idp, &self.http, TOKEN_RESPONSE);
+        let transport = Transport::new(&self.idp, &self.http, TOKEN_ENDPOINT);
         let response = poll(&self.client, authorization, &|request| {
             transport.send(request)
         })

@@ -1,6 +1,6 @@
 //! Tests a client's registration, as `gatepass-issuer check --online` does.
 
-use gatepass_api::{Flow, IdentityProvider, is_login_parameter};
+use gatepass_api::{Flow, IdentityProvider};
 use gatepass_http::oauth;
 use gatepass_http::oauth::login_probe::{LoginRequest, Verdict, loopback_redirect_uri};
 use url::Url;
@@ -25,14 +25,12 @@ impl Provider {
         }
 
         let scopes: Vec<_> = oauth::scopes(&requested.scopes).map(String::from).collect();
-        let mut parameters = requested.parameters.clone();
-        parameters.retain(|name, value| is_login_parameter(name, value));
         let request = LoginRequest {
             endpoint: &self.metadata.authorization_endpoint,
             client_id: &self.idp.client_id,
             redirect_uri: &loopback_redirect_uri(requested.redirect_port),
             scopes: &scopes.join(" "),
-            parameters: &parameters,
+            parameters: &self.login_parameters(requested),
         };
         let get = async |url: Url| {
             let response = http::execute(self.http.get(url)).await;

@@ -5,7 +5,7 @@ use oauth2::{RefreshToken, Scope, TokenUrl};
 
 use super::transport::{Transport, unreachable_error};
 use super::{
-    CheckedTokens, ErrorKind, OidcError, TOKEN_RESPONSE, check_token_response, oauth_client,
+    CheckedTokens, ErrorKind, OidcError, TOKEN_ENDPOINT, check_token_response, oauth_client,
 };
 use crate::config::trusted_issuers::PinnedIdp;
 use crate::http::{self, Trust};
@@ -25,7 +25,7 @@ pub async fn refresh(
     let endpoint = endpoint.map_err(|error| OidcError::new(idp, ErrorKind::Metadata, error))?;
     let client = oauth_client(idp).set_token_uri(endpoint);
     let http = http::client(trust).map_err(|error| unreachable_error(idp, &error))?;
-    let transport = Transport::new(idp, &http, TOKEN_RESPONSE);
+    let transport = Transport::new(idp, &http, TOKEN_ENDPOINT);
 
     let refresh_token = RefreshToken::new(refresh_token.expose().to_owned());
     let exchange = async |scopes: &[String]| {

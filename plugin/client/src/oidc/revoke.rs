@@ -37,7 +37,7 @@ pub async fn revoke(
         RevocationUrl::new(endpoint.to_owned()).map_err(|error| metadata_error(&error))?;
 
     let http = http::client(trust).map_err(|error| unreachable_error(idp, &error))?;
-    let transport = Transport::new(idp, &http, "revocation response");
+    let transport = Transport::new(idp, &http, "revocation");
     let client = oauth_client(idp).set_revocation_url(endpoint);
     let request = client
         .revoke_token(RefreshToken::new(refresh_token.expose().to_owned()).into())

@@ -1,8 +1,9 @@
 use data_encoding::BASE64URL_NOPAD;
-use gatepass_api::LOGIN_PARAMETERS;
+use gatepass_api::{LOGIN_PARAMETERS, TENANT_PARAMETERS};
 use serde_json::{Value, json};
 
 use super::*;
+use crate::tenant::Tenant;
 use crate::testing::fake_issuer::{FakeServer, OWN_URL, fake_server};
 use crate::testing::fixtures::idp as requested_idp;
 
@@ -10,6 +11,7 @@ pub(super) fn idp() -> PinnedIdp {
     PinnedIdp {
         issuer: "https://idp".into(),
         client_id: "k".into(),
+        tenant: Tenant::default(),
         scopes: vec![],
         certificate_authority: None,
         max_token_age_seconds: 600,
@@ -237,7 +239,9 @@ async fn issuer_cannot_override_protected_parameters() {
         "prompt&nonce",
     ];
     let mut requested = requested_idp("https://idp");
-    let names = LOGIN_PARAMETERS.into_iter().chain(PROTECTED);
+    // Only the pins can select a tenant.
+    let forbidden = PROTECTED.into_iter().chain(TENANT_PARAMETERS);
+    let names = LOGIN_PARAMETERS.into_iter().chain(forbidden);
     requested.parameters = names
         .map(|name| (name.into(), "the issuer's".into()))
         .collect();
@@ -348,6 +352,25 @@ async fn refresh_at(server: &FakeServer, secret: Option<&str>) -> Result<(), Oid
 
     refresh(&idp, trust, &server.url, &Token::new("r".into()), &[], "n").await?;
     Ok(())
+}
+
+#[tokio::test]
+async fn failure_names_the_endpoint_and_its_origin() {
+    let server = fake_server(vec![(502, json!({}))]);
+    let error = refresh_at(&server, None).await.unwrap_err().to_string();
+    assert!(
+        error.contains(&format!("token response from {}", server.url)),
+        "{error}"
+    );
+
+    let token = Token::new("r".into());
+    let trust = Trust::only(Some(&server.ca));
+    let result = revoke(&idp(), trust, "https://127.0.0.1:1/path?key=secret", &token).await;
+    let error = result.unwrap_err().to_string();
+    assert!(
+        error.contains("revocation endpoint on https://127.0.0.1:1: "),
+        "{error}"
+    );
 }
 
 #[tokio::test]

@@ -1,10 +1,11 @@
 //! Sends the `oauth2` crate's HTTP requests, and classifies their failures.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::fmt::Display;
 
 use gatepass_http::oauth::send_with_secret;
 use oauth2::{ErrorResponseType, RequestTokenError, StandardErrorResponse};
+use url::Url;
 
 use super::{ErrorKind, OauthError, OidcError};
 use crate::config::trusted_issuers::PinnedIdp;
@@ -16,22 +17,21 @@ use crate::text::escape::Escaped;
 pub(super) struct Transport<'a> {
     idp: &'a PinnedIdp,
     http: reqwest::Client,
-    /// The name of the expected response, for error messages.
-    response_name: &'static str,
+    /// The endpoint's name in error messages, such as `token`.
+    endpoint: &'static str,
+    /// The endpoint's origin. A provider's endpoints may be on other hosts than its own URL.
+    origin: RefCell<String>,
     /// 0 until there has been a response.
     pub(super) status: Cell<u16>,
 }
 
 impl<'a> Transport<'a> {
-    pub(super) fn new(
-        idp: &'a PinnedIdp,
-        http: &reqwest::Client,
-        response_name: &'static str,
-    ) -> Self {
+    pub(super) fn new(idp: &'a PinnedIdp, http: &reqwest::Client, endpoint: &'static str) -> Self {
         Self {
             idp,
             http: http.clone(),
-            response_name,
+            endpoint,
+            origin: RefCell::default(),
             status: Cell::default(),
         }
     }
@@ -40,6 +40,10 @@ impl<'a> Transport<'a> {
         &self,
         request: oauth2::HttpRequest,
     ) -> Result<oauth2::HttpResponse, HttpError> {
+        if let Ok(url) = Url::parse(&request.uri().to_string()) {
+            self.origin.replace(url.origin().ascii_serialization());
+        }
+
         let secret = self.idp.client_secret.as_deref();
         let send = |request| http::send(&self.http, request);
         let response = send_with_secret(request, &self.idp.client_id, secret, send).await?;
@@ -55,7 +59,12 @@ impl<'a> Transport<'a> {
     ) -> OidcError {
         let status = self.status.get();
         match error {
-            RequestTokenError::Request(error) => unreachable_error(self.idp, &error),
+            RequestTokenError::Request(error) => self.outage(format!(
+                "cannot be reached at its {} endpoint on {}: {}",
+                self.endpoint,
+                self.origin.borrow(),
+                describe(&error)
+            )),
             RequestTokenError::ServerResponse(response)
                 if is_refusal(status, Some(response.error().as_ref())) =>
             {
@@ -65,8 +74,9 @@ impl<'a> Transport<'a> {
             }
             // The body may hold tokens, so the message shows none of it.
             _ => self.outage(format!(
-                "returned {status} without a valid {}",
-                self.response_name
+                "returned {status} without a valid {} response from {}",
+                self.endpoint,
+                self.origin.borrow()
             )),
         }
     }
@@ -90,7 +100,12 @@ pub(super) fn is_refusal(status: u16, error: Option<&str>) -> bool {
 }
 
 pub(super) fn unreachable_error(idp: &PinnedIdp, error: &HttpError) -> OidcError {
-    let mut problem = format!("cannot be reached: {}", Escaped(&error.to_string()));
+    let problem = format!("cannot be reached: {}", describe(error));
+    OidcError::new(idp, ErrorKind::Outage, problem)
+}
+
+fn describe(error: &HttpError) -> String {
+    let mut problem = Escaped(&error.to_string()).to_string();
     if error.is_unknown_ca() {
         problem.push_str(
             "; if your network inspects TLS, set `proxyCertificateAuthority` in \
@@ -102,5 +117,5 @@ pub(super) fn unreachable_error(idp: &PinnedIdp, error: &HttpError) -> OidcError
     if error.is_timeout() {
         problem.push_str(", which a slow DNS server can also cause");
     }
-    OidcError::new(idp, ErrorKind::Outage, problem)
+    problem
 }

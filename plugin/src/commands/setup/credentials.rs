@@ -6,16 +6,14 @@ use gatepass_client::auth::context::AuthContext;
 use gatepass_client::auth::discard::discard_credentials;
 use gatepass_client::config::trusted_issuers::TrustedIssuer;
 
-/// Credentials from another OIDC client have that client's username and groups.
+/// Credentials from another OIDC client or tenant may have another username and other groups.
 pub(super) fn discard_if_client_changed(
     ctx: &AuthContext<'_>,
     old: &TrustedIssuer,
     new: &TrustedIssuer,
 ) {
-    if old
-        .identity_provider
-        .shares_session_with(&new.identity_provider)
-    {
+    let (old_idp, new_idp) = (&old.identity_provider, &new.identity_provider);
+    if old_idp.shares_session_with(new_idp) && old_idp.tenant == new_idp.tenant {
         return;
     }
 

@@ -1,5 +1,6 @@
-//! Establishes trust in an issuer by pinning its URL, CA, cluster ID, identity provider and client
-//! ID. These values are the issuer's *pins*. No token is sent to an issuer until it is trusted.
+//! Establishes trust in an issuer by pinning its URL, CA, cluster ID, identity provider, client ID
+//! and tenant. These values are the issuer's *pins*. No token is sent to an issuer until it is
+//! trusted.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -16,6 +17,7 @@ use crate::config::settings::{IssuerSettings, IssuerUrl, normalize_certificates,
 use crate::config::trusted_issuers::{self, PinnedIdp, TrustError, TrustedIssuer};
 use crate::error::{CommandError, Error};
 use crate::issuer::IssuerError;
+use crate::tenant::Tenant;
 use crate::text::escape::{Escaped, is_plain};
 
 /// The system's CAs do not verify a new issuer, and nothing names another CA.
@@ -175,7 +177,8 @@ pub(super) async fn refresh_pins<'a>(
 
     ctx.update_issuer(|stored| {
         // Skip the update if the user trusted a different identity provider during the request.
-        if stored.identity_provider.shares_session_with(idp) {
+        let stored_idp = &stored.identity_provider;
+        if stored_idp.shares_session_with(idp) && stored_idp.tenant == idp.tenant {
             stored.identity_provider = idp.clone();
         }
     });
@@ -393,6 +396,7 @@ fn pins_for_idp(
         identity_provider: PinnedIdp {
             issuer: chosen.issuer.clone(),
             client_id: chosen.client_id.clone(),
+            tenant: Tenant::requested_by(chosen),
             client_secret: chosen.client_secret.clone(),
             scopes: chosen.scopes.clone(),
             certificate_authority: chosen
@@ -476,12 +480,18 @@ pub fn show_pins(ctx: &AuthContext<'_>, title: &str, trusted: &TrustedIssuer) {
         None => "the system's CAs",
     };
 
+    let tenant = if idp.tenant.is_empty() {
+        String::new()
+    } else {
+        format!("\n  tenant             {}", Escaped(idp.tenant.to_string()))
+    };
+
     ctx.say(&format!(
         "{title}\
          \n  URL                {} ({})\
          \n  cluster            {} (id {})\
          \n  identity provider  {} ({})\
-         \n  client id          {}\
+         \n  client id          {}{tenant}\
          \n  scopes             {}",
         Escaped(&trusted.url),
         describe_ca(&trusted.certificate_authority),

@@ -27,6 +27,7 @@ pub(super) struct Pins {
     cluster_id: Option<String>,
     pub(super) identity_provider: Option<String>,
     pub(super) client_id: Option<String>,
+    pub(super) tenant: Option<String>,
     pub(super) identity_provider_ca: Option<String>,
     pub(super) api_server: Option<String>,
     api_server_ca: Option<String>,
@@ -61,6 +62,7 @@ impl Pins {
             cluster_id: Some(trusted.cluster_id.clone()),
             identity_provider: Some(idp.issuer.clone()),
             client_id: Some(idp.client_id.clone()),
+            tenant: Some(idp.tenant.to_string()),
             identity_provider_ca: Some(fingerprint(idp.certificate_authority.as_deref())),
             ..Self::default()
         }
@@ -120,7 +122,7 @@ impl Pins {
             .collect()
     }
 
-    fn fields(&self) -> [Field<'_>; 8] {
+    fn fields(&self) -> [Field<'_>; 9] {
         [
             ("url", "issuer URL", &self.url),
             ("ca", "issuer's CA", &self.ca),
@@ -131,6 +133,7 @@ impl Pins {
                 &self.identity_provider,
             ),
             ("clientId", "client ID", &self.client_id),
+            ("tenant", "tenant", &self.tenant),
             (
                 "identityProviderCa",
                 "identity provider's CA",

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use gatepass_client::error::{Error, with_hint};
+use gatepass_client::tenant::Tenant;
 use gatepass_client::text::escape::{self, Escaped};
 use gatepass_terminal::Screen;
 use serde::Serialize;
@@ -113,14 +114,23 @@ impl PlanRow {
         ]
     }
 
-    /// Describes the identity provider, client ID and scopes that this cluster uses for logins.
+    /// Describes the identity provider, client ID, tenant and scopes that this cluster uses for logins.
     fn describe_login(&self) -> Option<String> {
         let pins = self.pins.as_ref()?;
+        let tenant = pins
+            .tenant
+            .as_ref()
+            .filter(|tenant| *tenant != Tenant::NONE);
         Some(format!(
-            "identity provider {} ({} CA), client ID {}, scopes: {}",
+            "identity provider {} ({} CA), client ID {}{}, scopes: {}",
             Escaped(pins.identity_provider.as_ref()?),
             ca_kind(pins.identity_provider_ca.as_ref()?),
             Escaped(pins.client_id.as_ref()?),
+            Escaped(
+                tenant
+                    .map(|it| format!(", tenant {it}"))
+                    .unwrap_or_default()
+            ),
             Escaped(self.scopes.join(" ")),
         ))
     }
