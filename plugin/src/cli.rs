@@ -16,7 +16,7 @@ use gatepass_client::auth::login::{self, LoginOptions};
 use gatepass_client::config::settings::TargetOptions;
 pub use revocation::{
     ConnectionArgs, RevocationTargetArgs, RevocationsArgs, RevokeArgs, SelectionArgs, UnrevokeArgs,
-    WhoArgs,
+    WhoArgs, WhoFormat,
 };
 pub use scoped::{ApproveArgs, ContextArgs, DelegationArgs, LendArgs, RequestsArgs, SudoArgs};
 pub use setup::{FleetArgs, SetupArgs, parse_ca_hash};

@@ -20,6 +20,10 @@ pub struct Activity {
 pub struct ActiveSession {
     /// The username.
     pub user: String,
+    /// The groups in the credential of the latest request, or `None` if the replica did not report
+    /// them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub groups: Option<Vec<String>>,
     /// The session ID.
     pub session: String,
     /// The kind of access: `kubectl`, `browser`, `workload`, `lent to …` or `sudo ROLE: REASON`.
@@ -131,6 +135,7 @@ mod tests {
     fn session_with(open: &[&str]) -> ActiveSession {
         ActiveSession {
             user: "alice".into(),
+            groups: None,
             session: "1".into(),
             by: "browser".into(),
             since: "2026-09-14T14:00:00Z".into(),

@@ -110,6 +110,7 @@ impl ActivityTracker {
             .filter(|(_, activity)| is_authorized(&activity.credential))
             .map(|(session, activity)| ActiveSession {
                 user: activity.credential.identity().username.clone(),
+                groups: Some(activity.credential.identity().groups.clone()),
                 session: session.clone(),
                 by: client_description(&activity.credential),
                 since: session_start(&activity.credential).to_rfc3339(),

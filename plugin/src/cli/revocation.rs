@@ -2,11 +2,12 @@
 
 use std::path::PathBuf;
 
-use clap::{ArgGroup, Args};
+use clap::{ArgGroup, Args, ValueEnum};
 use gatepass_api::revocation::spread::ReportedAccount;
 use gatepass_client::text::duration;
 use time::Duration;
 
+use super::OutputFormat;
 use crate::selector::Selector;
 
 const TARGET_ARGS: [&str; 7] = [
@@ -146,12 +147,34 @@ delete those by name too, with the command that it prints.";
 #[derive(Clone, Debug, Args)]
 pub struct WhoArgs {
     /// Output format
-    #[arg(short, long, value_enum, default_value_t = super::OutputFormat::Text)]
-    pub output: super::OutputFormat,
+    #[arg(short, long, value_enum, default_value_t = WhoFormat::Text)]
+    pub output: WhoFormat,
     #[command(flatten)]
     pub selection: SelectionArgs,
     #[command(flatten)]
     pub connection: ConnectionArgs,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum WhoFormat {
+    /// Human-readable text
+    Text,
+    /// Text with each user's groups
+    Wide,
+    /// JSON
+    Json,
+    /// YAML
+    Yaml,
+}
+
+impl From<WhoFormat> for OutputFormat {
+    fn from(format: WhoFormat) -> Self {
+        match format {
+            WhoFormat::Text | WhoFormat::Wide => Self::Text,
+            WhoFormat::Json => Self::Json,
+            WhoFormat::Yaml => Self::Yaml,
+        }
+    }
 }
 
 #[derive(Clone, Debug, Args)]
@@ -243,6 +266,9 @@ pub struct ConnectionArgs {
     /// Group to impersonate; may be repeated
     #[arg(long = "as-group", value_name = "GROUP")]
     pub impersonate_groups: Vec<String>,
+    /// A file to use in place of the user's kuberc.
+    #[arg(skip)]
+    pub kuberc: Option<PathBuf>,
 }
 
 impl ConnectionArgs {

@@ -2,6 +2,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use data_encoding::HEXLOWER_PERMISSIVE;
+use gatepass_api::parse_namespace;
 use gatepass_client::config::settings::TargetOptions;
 
 use super::OutputFormat;
@@ -31,13 +32,22 @@ pub struct SetupArgs {
     /// Switch the kubelogin context to Gatepass instead of adding a second one, along with every
     /// context that has the same cluster and user. Setup first logs in both ways, and changes no
     /// context if your username, your groups or the cluster would differ
-    #[arg(long, requires = "from_kubelogin", conflicts_with_all = ["cluster", "switch"])]
+    #[arg(long, requires = "from_kubelogin", conflicts_with = "cluster")]
     pub replace: bool,
     /// In direct mode (no gateway), copy the API server's address and CA from this cluster entry in
     /// the kubeconfig
     #[arg(long, value_name = "NAME")]
     pub cluster: Option<String>,
-    /// Switch to the new context, even if another context is current
+    /// Default namespace of the new context, for users who work in only one
+    #[arg(
+        short,
+        long,
+        value_name = "NAME",
+        value_parser = parse_namespace,
+        conflicts_with = "from_kubelogin"
+    )]
+    pub namespace: Option<String>,
+    /// Switch to the new or replaced context, even if another context is current
     #[arg(long = "use")]
     pub switch: bool,
     /// Print the kubeconfig entry, the contexts to replace or the summary of a fleet, without
@@ -60,7 +70,8 @@ pub struct SetupArgs {
 #[command(next_help_heading = "Fleets")]
 #[group(
     conflicts_with_all = [
-        "issuer", "ca_hash", "system_ca", "from_kubelogin", "replace", "cluster", "switch",
+        "issuer", "ca_hash", "system_ca", "from_kubelogin", "replace", "cluster", "namespace",
+        "switch",
     ]
 )]
 pub struct FleetArgs {

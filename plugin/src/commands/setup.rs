@@ -31,6 +31,7 @@ use gatepass_client::os::terminal::Ui;
 use gatepass_client::text::escape::{self, Escaped};
 use kubeconfig::{Kubeconfig, merge};
 use proposal::Proposal;
+use replace::Progress;
 use serde_json::Value;
 use yaml_file::{YamlFile, prepare_all};
 
@@ -48,7 +49,16 @@ pub async fn setup(
     if command.replace
         && let Some(context) = &command.from_kubelogin
     {
-        return replace::replace(command, context, ctx, env, out).await;
+        match replace::progress(command, context, ctx, env)? {
+            Progress::NotSwitched => {
+                return replace::replace(command, context, ctx, env, out).await;
+            }
+            Progress::Switched => {}
+            Progress::Complete => {
+                ctx.say(&replace::nothing_changed(context));
+                return Ok(());
+            }
+        }
     }
 
     let proposal = Proposal::fetch(command, ctx).await?;

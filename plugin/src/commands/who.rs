@@ -10,12 +10,16 @@ use gatepass_client::error::{CommandError, Error};
 use gatepass_client::os::terminal::Ui;
 use gatepass_client::text::escape::Escaped;
 
-use crate::cli::WhoArgs;
+use crate::cli::{WhoArgs, WhoFormat};
 use crate::kubernetes::kubectl::{self, Failure, KubectlError, Show};
 use crate::output::{print, table};
 
 const SESSION_HEADER: [&str; 5] = ["USER", "BY", "SINCE", "FROM", "OPEN"];
+const WIDE_SESSION_HEADER: [&str; 6] = ["USER", "BY", "SINCE", "FROM", "OPEN", "GROUPS"];
 const REFUSAL_HEADER: [&str; 4] = ["REFUSED", "WHEN", "FROM", "WHY"];
+
+/// A user may be in a thousand groups, which would push the other rows off the screen.
+const MAX_SHOWN_GROUPS: usize = 20;
 
 #[derive(Debug, thiserror::Error)]
 enum WhoError {
@@ -80,12 +84,13 @@ pub fn who(command: &WhoArgs, ui: &dyn Ui, out: &mut impl Write) -> Result<(), E
         ));
     }
 
-    print(command.output, &users, out, |out| {
-        table(
-            SESSION_HEADER,
-            users.sessions.iter().map(session_cells),
-            out,
-        )?;
+    print(command.output.into(), &users, out, |out| {
+        let sessions = users.sessions.iter();
+        if command.output == WhoFormat::Wide {
+            table(WIDE_SESSION_HEADER, sessions.map(wide_session_cells), out)?;
+        } else {
+            table(SESSION_HEADER, sessions.map(session_cells), out)?;
+        }
         if users.refused.is_empty() {
             return Ok(());
         }
@@ -103,6 +108,20 @@ fn session_cells(session: &ActiveSession) -> [String; 5] {
         session.from.join(","),
         session.open_in_words(),
     ]
+}
+
+fn wide_session_cells(session: &ActiveSession) -> [String; 6] {
+    let groups = match session.groups.as_deref() {
+        None => "(unknown)".into(),
+        Some(groups) if groups.len() <= MAX_SHOWN_GROUPS => groups.join(", "),
+        Some(groups) => {
+            let (shown, others) = groups.split_at(MAX_SHOWN_GROUPS);
+            format!("{} ({} more in -o json)", shown.join(", "), others.len())
+        }
+    };
+
+    let [user, by, since, from, open] = session_cells(session);
+    [user, by, since, from, open, groups]
 }
 
 fn refusal_cells(refusal: &Refused) -> [String; 4] {
@@ -130,19 +149,29 @@ mod tests {
         format!("{one_cluster}\n{fleet}")
     }
 
+    fn session(user: &str, group_count: usize) -> ActiveSession {
+        ActiveSession {
+            user: user.into(),
+            groups: Some((0..group_count).map(|n| format!("team-{n}")).collect()),
+            session: "s".into(),
+            by: "kubectl".into(),
+            since: TIME.into(),
+            last_seen: TIME.into(),
+            from: vec!["203.0.113.17".into()],
+            open: vec!["/api/v1/namespaces/shop/pods/web/exec".into()],
+        }
+    }
+
+    #[test]
+    fn a_thousand_groups_leave_the_table_readable() {
+        let rows = [0, 2, 1000].map(|count| wide_session_cells(&session(USERS[0], count)));
+
+        insta::assert_snapshot!("groups", tables::<6, 7>(WIDE_SESSION_HEADER, &rows));
+    }
+
     #[test]
     fn each_session_names_its_user() {
-        let rows = USERS.map(|user| {
-            session_cells(&ActiveSession {
-                user: user.into(),
-                session: "s".into(),
-                by: "kubectl".into(),
-                since: TIME.into(),
-                last_seen: TIME.into(),
-                from: vec!["203.0.113.17".into()],
-                open: vec!["/api/v1/namespaces/shop/pods/web/exec".into()],
-            })
-        });
+        let rows = USERS.map(|user| session_cells(&session(user, 1)));
 
         insta::assert_snapshot!("sessions", tables::<5, 6>(SESSION_HEADER, &rows));
     }

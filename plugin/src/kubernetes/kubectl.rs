@@ -43,6 +43,8 @@ pub(crate) enum Show {
     Everything,
     /// The same, but the output is returned instead.
     Messages,
+    /// Like `Messages`, without the server's errors, which the caller expects.
+    Login,
     Nothing,
 }
 
@@ -156,14 +158,16 @@ pub(crate) fn command(connection: &ConnectionArgs, args: &[&str]) -> Command {
         .args(flags)
         .arg(command)
         .args(built_in_defaults(command))
-        .args(args);
+        .args(args)
+        // Unlike the flag, the variable is harmless to a kubectl that has no kuberc.
+        .envs(connection.kuberc.iter().map(|path| ("KUBERC", path)));
     kubectl
 }
 
 async fn execute(kubectl: &mut Command, show: Show) -> Result<Output, KubectlError> {
     let (stdin, stdout) = match show {
         Show::Everything => (Stdio::inherit(), Stdio::inherit()),
-        Show::Messages => (Stdio::inherit(), Stdio::piped()),
+        Show::Messages | Show::Login => (Stdio::inherit(), Stdio::piped()),
         Show::Nothing => (Stdio::null(), Stdio::piped()),
     };
 
@@ -272,13 +276,19 @@ impl Show {
         }
 
         let lines = text.split_inclusive(|&byte| byte == b'\n');
-        for line in lines.filter(|line| !is_watch_log(line)) {
+        let is_hidden =
+            |line: &[u8]| is_watch_log(line) || self == Self::Login && is_from_server(line);
+        for line in lines.filter(|line| !is_hidden(line)) {
             let _ = match line.strip_suffix(VALIDATION_ADVICE) {
                 Some(error) => writeln!(io::stderr(), "{}", String::from_utf8_lossy(error)),
                 None => io::stderr().write_all(line),
             };
         }
     }
+}
+
+fn is_from_server(line: &[u8]) -> bool {
+    line.starts_with(b"Error from server") || line.starts_with(b"Warning: ")
 }
 
 /// When `kubectl wait` succeeds, it cancels its watch, and often logs that as an error. When it

@@ -1,6 +1,7 @@
 //! `setup --from-kubelogin CONTEXT --replace`, mostly with a script in place of kubelogin.
 
 mod real_kubelogin;
+mod surroundings;
 
 use std::fs;
 use std::process::Command;
@@ -20,6 +21,7 @@ use crate::assertions::assert_contains;
 
 static DIRS: TestDirs = TestDirs::new("replace");
 
+const READERS: &str = "switchers";
 const FIRST_QUESTION: &str = "switch these contexts?";
 const SECOND_QUESTION: &str = "Switch the contexts anyway?";
 
@@ -55,8 +57,12 @@ struct User<'a> {
 }
 
 impl<'a> User<'a> {
-    /// Both logins give alice these groups at `cluster`.
+    /// Both logins give alice these groups at `cluster`. The group [`READERS`] may read a namespace.
     fn new(world: &'a World, cluster: &Cluster, groups: &[&str]) -> Self {
+        if groups.contains(&READERS) {
+            allow_get_namespace(cluster, READERS, "default");
+        }
+
         world.idp.set_user("alice", &json!({"groups": groups}));
         let machine = Machine::without_desktop(&world.dir.join("alice"), "alice", &world.idp, None);
         machine.write_kubeconfig(&kubelogin_config(cluster, &[]));
@@ -188,8 +194,8 @@ fn allow_get_namespace(cluster: &Cluster, group: &str, namespace: &str) {
 #[test]
 fn switches_the_clusters_contexts_once() {
     let world = World::behind_gateway(&DIRS, "switch");
-    allow_get_namespace(&world.cluster, "switchers", "kube-system");
-    let alice = User::new(&world, &world.cluster, &["switchers"]);
+    allow_get_namespace(&world.cluster, "system-readers", "kube-system");
+    let alice = User::new(&world, &world.cluster, &["system-readers"]);
     let proxy = Proxy::start();
     alice.edit_kubeconfig(|config| {
         config["clusters"][0]["cluster"]["proxy-url"] = format!("http://{}", proxy.address).into();
@@ -222,7 +228,11 @@ fn switches_the_clusters_contexts_once() {
     assert_eq!(alice.kubeconfig_text(), switched);
 
     // That command updates the entry that the switched contexts use.
-    alice.config(&["set-cluster", "switch", "--server=https://outdated.invalid"]);
+    alice.config(&[
+        "set-cluster",
+        "api-gatepass",
+        "--server=https://outdated.invalid",
+    ]);
     let without_replace = ["setup", url, "--from-kubelogin=prod", "--yes"];
     alice.machine.gatepass(&without_replace).expect_ok();
     assert_eq!(alice.view("prod"), format!("{url}  get-credential"));
@@ -231,7 +241,7 @@ fn switches_the_clusters_contexts_once() {
 #[test]
 fn repairs_the_entry_of_the_named_context_among_several() {
     let world = World::behind_gateway(&DIRS, "repair");
-    let alice = User::new(&world, &world.cluster, &["dev"]);
+    let alice = User::new(&world, &world.cluster, &[READERS]);
     let proxy = Proxy::start();
     alice.edit_kubeconfig(|config| {
         config["clusters"][0]["cluster"]["proxy-url"] = format!("http://{}", proxy.address).into();
@@ -241,7 +251,7 @@ fn repairs_the_entry_of_the_named_context_among_several() {
     alice.replace().expect_ok();
 
     let outdated_ca = base64(&world.cluster.ca);
-    let setting = "clusters.repair-gatepass.certificate-authority-data";
+    let setting = "clusters.api-gatepass.certificate-authority-data";
     alice.config(&["set", setting, &outdated_ca]);
     let whoami = ["auth", "whoami", "--context=prod"];
     alice.machine.kubectl(&whoami).expect_refused(&["x509"]);
@@ -254,13 +264,15 @@ fn repairs_the_entry_of_the_named_context_among_several() {
 #[test]
 fn switching_one_file_considers_the_others_in_kubeconfig() {
     let world = World::behind_gateway(&DIRS, "one-file");
-    let mut alice = User::new(&world, &world.cluster, &["dev"]);
+    let mut alice = User::new(&world, &world.cluster, &[READERS]);
     let [first, second] = ["first", "kubeconfig"].map(|name| alice.machine.dir.join(name));
 
-    // The first file has an unrelated cluster with the name of the issuer's.
+    // The first file has an unrelated cluster with the name that the new entry would get.
     let mut config = alice.machine.read_kubeconfig();
-    config["clusters"] = json!([{"name": "one-file", "cluster": {"server": "https://a.invalid"}}]);
-    config["contexts"] = json!([{"name": "a", "context": {"cluster": "one-file", "user": "oidc"}}]);
+    config["clusters"] =
+        json!([{"name": "api-gatepass", "cluster": {"server": "https://a.invalid"}}]);
+    config["contexts"] =
+        json!([{"name": "a", "context": {"cluster": "api-gatepass", "user": "oidc"}}]);
     fs::write(&first, config.to_string()).expect("the directory is writable");
     alice.edit_kubeconfig(|config| config["contexts"] = json!([config["contexts"][0]]));
     let both = format!("{}:{}", first.display(), second.display());
@@ -298,10 +310,6 @@ fn printed_commands_undo_a_switch_in_direct_mode() {
     let mut command = alice.setup_command(&[&context, "--kubeconfig=~/my config", "--yes"]);
     let messages = alice.machine.run(&mut command).expect_ok().stderr;
 
-    assert_contains(
-        &messages,
-        "could not check that both reach the same cluster",
-    );
     assert_contains(&whoami(), "gatepass:session:");
 
     alice.run_printed(&messages, "set-context");
@@ -312,7 +320,7 @@ fn printed_commands_undo_a_switch_in_direct_mode() {
 #[test]
 fn lists_the_contexts_before_any_login() {
     let world = World::behind_gateway(&DIRS, "list");
-    let alice = User::new(&world, &world.cluster, &["dev"]);
+    let alice = User::new(&world, &world.cluster, &[READERS]);
     alice.kubelogin_runs("touch kubelogin-ran");
     let before = alice.kubeconfig_text();
     let run = |arguments: &[&str]| alice.machine.run(&mut alice.setup_command(arguments));
@@ -334,7 +342,8 @@ fn lists_the_contexts_before_any_login() {
 
     run(&["--yes"]).expect_refused(&["--from-kubelogin"]);
     run(&["--yes", "--cluster=api"]).expect_refused(&["cannot be used with"]);
-    run(&["--yes", "--from-kubelogin=gone"]).expect_refused(&["no context gone"]);
+    run(&["--yes", "--from-kubelogin=gone"])
+        .expect_refused(&["no context gone", "prod, billing, staging"]);
     assert_eq!(alice.kubeconfig_text(), before);
 
     let run_with = |variable: &str, value: &str| {
@@ -367,8 +376,8 @@ fn lists_the_contexts_before_any_login() {
 #[test]
 fn names_each_changed_group_and_succeeds_once_they_are_corrected() {
     let world = World::behind_gateway(&DIRS, "groups");
-    let alice = User::new(&world, &world.cluster, &["dev", "finance"]);
-    alice.kubelogin_logs_in_as(&world.cluster, "alice", &["dev", "oncall"]);
+    let alice = User::new(&world, &world.cluster, &[READERS, "finance"]);
+    alice.kubelogin_logs_in_as(&world.cluster, "alice", &[READERS, "oncall"]);
 
     alice.assert_not_replaced(&["lost group         oncall", "gained group       finance"]);
 
@@ -379,7 +388,7 @@ fn names_each_changed_group_and_succeeds_once_they_are_corrected() {
         world.issuer.issued_count() == 2
     });
 
-    let corrected = json!({"groups": ["dev", "oncall"]});
+    let corrected = json!({"groups": [READERS, "oncall"]});
     world.idp.set_user("alice", &corrected);
     alice.run_printed(&messages, "gatepass login");
     alice.replace().expect_ok();
@@ -388,8 +397,8 @@ fn names_each_changed_group_and_succeeds_once_they_are_corrected() {
 #[test]
 fn changed_username_needs_the_printed_manual_steps() {
     let world = World::behind_gateway(&DIRS, "username");
-    let alice = User::new(&world, &world.cluster, &["dev"]);
-    alice.kubelogin_logs_in_as(&world.cluster, "oidc:alice", &["dev"]);
+    let alice = User::new(&world, &world.cluster, &[READERS]);
+    alice.kubelogin_logs_in_as(&world.cluster, "oidc:alice", &[READERS]);
 
     let proxy = Proxy::start();
     let proxy_url = format!("http://{}", proxy.address);
@@ -408,6 +417,7 @@ fn changed_username_needs_the_printed_manual_steps() {
     output.expect_refused(&["no terminal"]);
 
     alice.run_printed(steps, "kubectl");
+    assert_contains(&alice.view("billing"), "get-credential");
     let format = "--output=jsonpath={..proxy-url}";
     let kept = alice.config(&["view", "--minify", "--context=prod", format]);
     assert_eq!(kept, proxy_url);
@@ -433,9 +443,42 @@ fn refuses_another_cluster_with_the_same_identity() {
 }
 
 #[test]
+fn compares_the_namespace_of_any_switched_context() {
+    let world = World::behind_gateway(&DIRS, "sibling");
+    let other = Cluster::start(&world.dir.join("other"));
+    let alice = User::new(&world, &other, &["accountants"]);
+    for cluster in [&other, &*world.cluster] {
+        cluster.admin_ok(&["create", "namespace", "bills"]);
+        allow_get_namespace(cluster, "accountants", "bills");
+    }
+
+    alice.assert_not_replaced(&["is for another cluster", "UID of the namespace bills"]);
+}
+
+#[test]
+fn only_the_user_can_confirm_a_cluster_that_cannot_be_compared() {
+    let world = World::behind_gateway(&DIRS, "unknown-cluster");
+    let alice = User::new(&world, &world.cluster, &["outsiders"]);
+    let answer = |input| {
+        Terminal::start(&alice.setup_command(&["--from-kubelogin=prod", "--yes"]))
+            .answer_prompts(&[(SECOND_QUESTION, input)])
+    };
+
+    let messages = alice.assert_not_replaced(&["there is no terminal", "switch by hand"]);
+    assert!(!messages.contains("Error from server"), "{messages}");
+
+    let declined = answer(Input::Line("no")).expect_refused("no context was changed");
+    assert_contains(&declined.output, &world.cluster.url);
+    assert_contains(&alice.view("prod"), "oidc-login");
+
+    answer(Input::Line("yes")).expect_ok();
+    assert_contains(&alice.view("prod"), "get-credential");
+}
+
+#[test]
 fn asks_if_the_old_login_was_turned_off() {
     let world = World::behind_gateway(&DIRS, "turned-off");
-    let alice = User::new(&world, &world.cluster, &["dev"]);
+    let alice = User::new(&world, &world.cluster, &[READERS]);
     let before = alice.machine.read_kubeconfig();
     let answer = |answer| {
         Terminal::start(&alice.setup_command(&["--from-kubelogin=prod"])).answer_prompts(&[
@@ -454,15 +497,15 @@ fn asks_if_the_old_login_was_turned_off() {
 
     alice.machine.write_kubeconfig(&before);
     alice.kubelogin_runs(r#"echo 'error: get-token: oauth2: "invalid_client"' >&2; exit 1"#);
-    let messages = alice.replace().expect_ok().stderr;
-    assert_contains(&messages, "refuses kubelogin's client");
+    alice.assert_not_replaced(&["refuses kubelogin's client", "there is no terminal"]);
+    answer("yes").expect_ok();
     assert_contains(&alice.view("prod"), "get-credential");
 }
 
 #[test]
 fn any_other_failure_replaces_nothing() {
     let world = World::behind_gateway(&DIRS, "failures");
-    let alice = User::new(&world, &world.cluster, &["dev"]);
+    let alice = User::new(&world, &world.cluster, &[READERS]);
 
     alice.kubelogin_runs("echo 'error: get-token: oidc discovery error' >&2; exit 1");
     alice.assert_not_replaced(&[
@@ -472,7 +515,7 @@ fn any_other_failure_replaces_nothing() {
 
     // The old server is unreachable.
     let config = alice.machine.read_kubeconfig();
-    alice.kubelogin_logs_in_as(&world.cluster, "alice", &["dev"]);
+    alice.kubelogin_logs_in_as(&world.cluster, "alice", &[READERS]);
     alice.edit_kubeconfig(|config| {
         config["clusters"][0]["cluster"]["server"] =
             format!("https://127.0.0.1:{}", free_port()).into();
@@ -481,24 +524,24 @@ fn any_other_failure_replaces_nothing() {
     alice.machine.write_kubeconfig(&config);
 
     // kubelogin works for the identity, but fails for the comparison of the clusters.
-    let login = prints_certificate(&world.cluster, "alice", &["dev"]);
+    let login = prints_certificate(&world.cluster, "alice", &[READERS]);
     alice.kubelogin_runs(&format!("mkdir logged-in || exit 1; {login}"));
-    alice.assert_not_replaced(&["cannot read a namespace with kubelogin"]);
+    alice.assert_not_replaced(&["cannot read a namespace with kubelogin", "switch by hand"]);
 
     // A 401 counts as such a failure if it is the new login that gets it.
     let direct = World::new(&DIRS, "failures-direct");
     let untrusting = world
         .cluster
         .another_with_jwt_auth(&direct.dir.join("untrusting"), &json!([]));
-    let alice = User::new(&direct, &untrusting, &["dev"]);
+    let alice = User::new(&direct, &untrusting, &[READERS]);
     alice.assert_not_replaced(&["find out who you are with Gatepass"]);
 }
 
 #[test]
 fn keeps_edits_that_are_made_during_the_logins() {
     let world = World::behind_gateway(&DIRS, "concurrent");
-    let alice = User::new(&world, &world.cluster, &["dev"]);
-    let login = prints_certificate(&world.cluster, "alice", &["dev"]);
+    let alice = User::new(&world, &world.cluster, &[READERS]);
+    let login = prints_certificate(&world.cluster, "alice", &[READERS]);
     let edit_during_login = |arguments: &str| {
         alice.kubelogin_runs(&format!("kubectl config {arguments} >/dev/null; {login}"));
     };

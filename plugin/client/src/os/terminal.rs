@@ -147,8 +147,7 @@ impl Ui for Terminal {
         self.reveal();
 
         let mut answer = String::new();
-        io::stdin().lock().read_line(&mut answer).is_ok()
-            && matches!(answer.trim(), "yes" | "y" | "Yes" | "Y")
+        io::stdin().lock().read_line(&mut answer).is_ok() && is_yes(&answer)
     }
 
     fn lines(&self) -> LineReceiver {
@@ -165,6 +164,22 @@ impl Ui for Terminal {
         });
         receiver
     }
+}
+
+/// Like [`Ui::confirm`], for a command that has intercepted Ctrl-C and must still react to it.
+pub async fn confirm_without_blocking(ui: &dyn Ui, question: &str) -> bool {
+    if !ui.interactive() {
+        return false;
+    }
+
+    let mut lines = ui.lines();
+    dialog::write(&format!("{question} [yes/no] "));
+    ui.reveal();
+    lines.next().await.is_some_and(|answer| is_yes(&answer))
+}
+
+fn is_yes(answer: &str) -> bool {
+    matches!(answer.trim(), "yes" | "y" | "Yes" | "Y")
 }
 
 /// Buffers messages instead of printing them, for clients that may parse stderr together with

@@ -102,5 +102,8 @@ fn add_contexts(
         entries["contexts"][0]["context"]["namespace"] =
             kubeconfig.context(source)?["namespace"].clone();
     }
+    if let Some(namespace) = &command.namespace {
+        entries["contexts"][0]["context"]["namespace"] = namespace.as_str().into();
+    }
     Ok(())
 }

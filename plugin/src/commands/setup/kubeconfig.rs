@@ -13,6 +13,9 @@ use super::yaml_file::YamlFile;
 use crate::kubernetes::kubeconfig::effective_entries;
 use crate::kubernetes::locations::{default_kubeconfig_files, is_special_file, kubeconfig_files};
 
+/// Distinguishes the name of a new entry from that of an existing one.
+pub(super) const SUFFIX: &str = "-gatepass";
+
 /// The lists of named entries in a kubeconfig.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub enum List {
@@ -73,6 +76,14 @@ impl Kubeconfig {
             .filter_map(|path| YamlFile::read(path).ok())
             .collect();
         Self { files }
+    }
+
+    /// Each file as kubectl sees it when it is used alone.
+    pub(super) fn single_files(&self) -> impl Iterator<Item = (&Path, Self)> {
+        self.files.iter().map(|file| {
+            let files = vec![file.clone()];
+            (file.path.as_path(), Self { files })
+        })
     }
 
     pub(super) fn into_changed_files(self) -> Vec<YamlFile> {
@@ -208,27 +219,36 @@ impl Kubeconfig {
             let has_own_user = self
                 .user(user)
                 .is_some_and(|user| is_user_entry_for_issuer(user, issuer));
+            let entry = self.cluster(cluster).unwrap_or_default();
+            let has_same_server = entry["server"] == server["server"];
             let is_own = if cluster == name {
                 has_own_user || self.has_replaceable_user(settings, issuer)
             } else {
-                // An entry with another server is a second route to the cluster, such as a tunnel
-                // or the one for break-glass.
-                let entry = self.cluster(cluster).ok()?;
-                has_own_user && has_issuer(&entry, issuer) && entry["server"] == server["server"]
+                // Unless `--replace` wrote it, an entry with another server is a second route to
+                // the cluster, such as a tunnel or the one for break-glass.
+                let is_main_route = has_same_server || cluster.ends_with(SUFFIX);
+                has_own_user && has_issuer(&entry, issuer) && is_main_route
             };
-            is_own.then_some((context, cluster, has_own_user.then_some(user)))
+            is_own.then_some((
+                context,
+                cluster,
+                has_own_user.then_some(user),
+                has_same_server,
+            ))
         });
 
-        let source = source.and_then(|source| self.context(source).ok());
-        let best = own_contexts.min_by_key(|&(context, cluster, _)| {
+        let source_settings = source.and_then(|source| self.context(source).ok());
+        let best = own_contexts.min_by_key(|&(context, cluster, _, has_same_server)| {
             (
-                source.is_none_or(|source| source["cluster"] != cluster),
+                source != Some(context),
+                source_settings.is_none_or(|source| source["cluster"] != cluster),
                 context != name,
                 cluster != name,
+                !has_same_server,
                 Some(context) != self.current_context(),
             )
         });
-        let (context, cluster, user) = best.unwrap_or((&name, &name, None));
+        let (context, cluster, user, _) = best.unwrap_or((&name, &name, None, true));
         Names {
             context: context.into(),
             cluster: cluster.into(),
@@ -258,7 +278,7 @@ impl Kubeconfig {
 
         let mut name = source.to_owned();
         while self.context(&name).is_ok() {
-            name.push_str("-gatepass");
+            name.push_str(SUFFIX);
         }
         Ok(name)
     }
@@ -299,7 +319,7 @@ impl Kubeconfig {
             .map(|c| if is_shell_safe(c) { c } else { '-' })
             .collect();
         while !self.is_name_available(&name, issuer) {
-            name.push_str("-gatepass");
+            name.push_str(SUFFIX);
         }
         name
     }

@@ -1,11 +1,12 @@
-//! Adds the plugin to the credential plugin allowlist in kubectl's preferences (kuberc), which
-//! Kubernetes 1.35 introduced.
+//! Handles kubectl's preferences (kuberc): their defaults for flags, and the allowlist of credential
+//! plugins, which Kubernetes 1.35 introduced.
 
 use std::env::split_paths;
 use std::path::{PathBuf, is_separator};
 
 use gatepass_client::config::settings::Environment;
 use gatepass_client::os::terminal::Ui;
+use gatepass_client::text::document::to_yaml;
 use gatepass_client::text::escape::{self, Escaped};
 use serde_json::{Value, json};
 
@@ -14,14 +15,12 @@ use super::yaml_file::YamlFile;
 use crate::kubernetes::locations::kube_dir_file;
 
 /// If an allowlist lacks `program`, shows the new entry and returns the file to write.
-/// `KUBERC=off` needs no special case: it is read as a missing file, which has no allowlist.
 pub(super) fn propose_entry(
     env: &Environment,
     program: &str,
     ui: &dyn Ui,
 ) -> Result<Option<YamlFile>, SetupError> {
-    let path = env.var("KUBERC").map(PathBuf::from);
-    let mut kuberc = YamlFile::read(&path.unwrap_or_else(|| kube_dir_file(env, "kuberc")))?;
+    let mut kuberc = read(env)?;
 
     for document in &mut kuberc.documents {
         if let Some(key) = allow_plugin(document, program, env) {
@@ -35,6 +34,29 @@ pub(super) fn propose_entry(
     }
 
     Ok(kuberc.is_changed().then_some(kuberc))
+}
+
+/// The text of the kuberc without its defaults for flags, or `None` if it has no defaults. Unlike
+/// `KUBERC=off`, that keeps the allowlist in force.
+pub(super) fn without_defaults(env: &Environment) -> Result<Option<String>, SetupError> {
+    let mut kuberc = read(env)?;
+    for document in kuberc.documents.iter_mut().filter_map(Value::as_object_mut) {
+        // The second name is that of the version v1alpha1.
+        document.remove("defaults");
+        document.remove("overrides");
+    }
+
+    let text = kuberc.is_changed().then(|| to_yaml(&kuberc.documents));
+    text.transpose().map_err(|source| SetupError::File {
+        path: kuberc.path,
+        source,
+    })
+}
+
+/// `KUBERC=off` needs no special case: it is read as a missing file.
+fn read(env: &Environment) -> Result<YamlFile, SetupError> {
+    let path = env.var("KUBERC").map(PathBuf::from);
+    YamlFile::read(&path.unwrap_or_else(|| kube_dir_file(env, "kuberc")))
 }
 
 /// Returns the key of the entry that it added, if one was needed.

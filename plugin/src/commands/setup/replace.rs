@@ -6,18 +6,21 @@ mod error;
 mod kubelogin;
 mod report;
 mod switch;
+mod verify;
 
 use std::io::Write;
 
-use compare::{ClusterMatch, Connection, Identity, compare_clusters};
 use error::ReplaceError;
 use gatepass_client::auth::context::AuthContext;
 use gatepass_client::config::settings::{DEFAULT_PROFILE, Environment};
 use gatepass_client::error::Error;
+use gatepass_client::os::platform::Signals;
+use gatepass_client::os::runtime::RuntimeError;
 use gatepass_client::text::document::expand_tilde;
-use gatepass_client::text::escape::Escaped;
 use gatepass_terminal::Screen;
+pub(super) use report::nothing_changed;
 use switch::{OldContexts, Switch};
+use verify::Verification;
 
 use super::commit::commit;
 use super::kubeconfig::Kubeconfig;
@@ -27,6 +30,44 @@ use super::{SetupError, confirm, kuberc, proxy};
 use crate::cli::SetupArgs;
 use crate::kubernetes::kubeconfig::Config;
 use crate::kubernetes::target::Resolver;
+use crate::scoped::program::unless_interrupted;
+
+/// How much of the command's work has been done before.
+pub(super) enum Progress {
+    NotSwitched,
+    /// The context uses the issuer, but this machine does not trust it yet, or `--use` has to
+    /// select the context. A kubeconfig that was copied from another machine is in this state.
+    Switched,
+    Complete,
+}
+
+pub(super) fn progress(
+    command: &SetupArgs,
+    context: &str,
+    ctx: &AuthContext<'_>,
+    env: &Environment,
+) -> Result<Progress, Error> {
+    let kubeconfig = Kubeconfig::read(command.kubeconfig.as_deref(), env)?;
+    if kubeconfig.context(context).is_err() {
+        return Err(ReplaceError::NoContext {
+            name: context.into(),
+            candidates: kubelogin::context_names(&kubeconfig),
+        }
+        .into());
+    }
+
+    let old = OldContexts::find(&kubeconfig, context)?;
+    if kubelogin::is_run_by(&old.user) || !uses_issuer(command, context, ctx, env)? {
+        return Ok(Progress::NotSwitched);
+    }
+
+    let is_trusted = ctx.trusted_issuers().find(ctx.issuer)?.is_some();
+    let must_select = command.switch && kubeconfig.current_context() != Some(context);
+    if is_trusted && !must_select {
+        return Ok(Progress::Complete);
+    }
+    Ok(Progress::Switched)
+}
 
 /// Switches `context`, and the other contexts with the same cluster and user entries.
 pub(super) async fn replace(
@@ -39,16 +80,7 @@ pub(super) async fn replace(
     let read_kubeconfig = || Kubeconfig::read(command.kubeconfig.as_deref(), env);
     let mut kubeconfig = read_kubeconfig()?;
     let old = OldContexts::find(&kubeconfig, context)?;
-    if !kubelogin::is_run_by(&old.user) && uses_issuer(command, context, ctx, env)? {
-        ctx.say(&format!(
-            "the context {} already uses Gatepass with this issuer; nothing was changed\
-             \n  to update the trust and the entry, as after a change of the issuer's CA or \
-             identity provider, repeat the command without --replace",
-            Escaped(context)
-        ));
-        return Ok(());
-    }
-    kubelogin::require_replaceable(context, &old.user)?;
+    kubelogin::require_replaceable(context, &old.user, &kubeconfig)?;
     old.require_unambiguous(&kubeconfig)?;
     if env.var("GATEPASS_PROFILE").unwrap_or(DEFAULT_PROFILE) != DEFAULT_PROFILE {
         return Err(ReplaceError::OtherProfile.into());
@@ -96,8 +128,18 @@ pub(super) async fn replace(
         kuberc.write()?;
     }
 
-    let old_connection = Connection::to_context(context, path.as_deref());
-    verify(command, ctx, &switch, &old_connection, manual_steps).await?;
+    // A signal must not end the process before it has deleted its temporary files.
+    let mut signals = Signals::listen().map_err(RuntimeError::from)?;
+    let verification = Verification {
+        ctx,
+        switch: &switch,
+        context,
+        kubeconfig: path.as_deref(),
+        kuberc: kuberc::without_defaults(env).map_err(SetupError::after_trusting)?,
+        accepts_new_identity: command.yes,
+        manual_steps,
+    };
+    unless_interrupted(&mut signals, async { Ok(verification.run().await?) }).await?;
 
     // The logins may have taken minutes, so start from the files as they are now.
     let mut switched = None;
@@ -138,86 +180,4 @@ fn uses_issuer(
     };
     let target = resolver.resolve_issuer(context);
     Ok(context.uses_plugin() && target.is_ok_and(|target| target.has_issuer(ctx.issuer.as_str())))
-}
-
-/// Succeeds if both logins give the same identity at the same cluster, or if the old login no
-/// longer works and the user accepts the new identity.
-async fn verify(
-    command: &SetupArgs,
-    ctx: &AuthContext<'_>,
-    switch: &Switch,
-    old: &Connection,
-    manual_steps: String,
-) -> Result<(), ReplaceError> {
-    // A cached certificate may be from before the platform team corrected the claim mappings.
-    let _ = ctx.store.delete(&ctx.credential_entry());
-
-    ctx.say("asking the API server who you are with Gatepass");
-    let new = Connection::to_entries(&switch.cluster, &switch.user)?;
-    let new_identity = new.identity().await?;
-
-    ctx.say("asking the API server who you are with kubelogin");
-    let old_identity = match old.identity().await {
-        Ok(identity) => identity,
-        Err(error) => {
-            let Some(reason) = error.why_old_login_is_retired() else {
-                return Err(error.with_manual_steps(manual_steps));
-            };
-            return accept_without_comparison(command, ctx, reason, &new_identity);
-        }
-    };
-
-    let difference = old_identity.difference_to(&new_identity);
-    ctx.say(&report::identities(
-        &old_identity,
-        &new_identity,
-        &difference,
-    ));
-
-    let namespace = switch.old.namespace.as_str();
-    match compare_clusters(old, &new, namespace).await? {
-        ClusterMatch::Different(responses) => {
-            ctx.say(&report::uids(&responses));
-            Err(ReplaceError::OtherCluster)
-        }
-        _ if !difference.is_empty() => Err(ReplaceError::OtherIdentity {
-            issuer: ctx.issuer.clone(),
-            manual_steps,
-        }),
-        ClusterMatch::OtherAccess(responses) => {
-            ctx.say(&report::uids(&responses));
-            Err(ReplaceError::OtherAccess { manual_steps })
-        }
-        ClusterMatch::Same(namespace) => {
-            ctx.say(&format!(
-                "both reach the same cluster: the namespace {} has the same UID",
-                Escaped(namespace)
-            ));
-            Ok(())
-        }
-        ClusterMatch::Unknown => {
-            ctx.say(&format!(
-                "WARNING: setup could not check that both reach the same cluster, because you \
-                 cannot read the UID of kube-system or of the context's namespace, {}",
-                Escaped(namespace)
-            ));
-            Ok(())
-        }
-    }
-}
-
-fn accept_without_comparison(
-    command: &SetupArgs,
-    ctx: &AuthContext<'_>,
-    reason: &str,
-    identity: &Identity,
-) -> Result<(), ReplaceError> {
-    ctx.say(&format!(
-        "WARNING: {reason}, so setup could not check that you keep your username and groups, or \
-         that this is the same cluster"
-    ));
-    ctx.say(&report::identity("with Gatepass", identity));
-
-    let is_accepted = command.yes || ctx.ui.confirm("Switch the contexts anyway?");
-    is_accepted.then_some(()).ok_or(ReplaceError::Declined)
 }

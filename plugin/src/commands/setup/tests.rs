@@ -127,6 +127,20 @@ async fn warns_about_another_credential_and_keeps_it() {
 }
 
 #[tokio::test]
+async fn namespace_is_set_on_request_and_otherwise_kept() {
+    let (issuer, mut command) = issuer_and_args(3, |_| {});
+    let machine = Machine::new(&issuer);
+
+    for (requested, expected) in [(Some("shop"), "shop"), (None, "shop"), (Some("web"), "web")] {
+        command.namespace = requested.map(Into::into);
+        machine.setup(&command).await.unwrap();
+
+        let config = machine.read("config");
+        assert_eq!(config["contexts"][0]["context"]["namespace"], expected);
+    }
+}
+
+#[tokio::test]
 async fn writes_one_entry_idempotently() {
     let (issuer, command) = issuer_and_args(2, |_| {});
     let machine = Machine::new(&issuer);

@@ -13,6 +13,7 @@ use super::SetupError;
 
 /// A YAML file. Writing it moves its comment lines to the top, and drops the comments that follow a
 /// value. No copy of the old file is kept, because it would have the credentials of other clusters.
+#[derive(Clone)]
 pub(super) struct YamlFile {
     pub(super) path: PathBuf,
     /// Never empty. kubectl reads only the first document of a kubeconfig.

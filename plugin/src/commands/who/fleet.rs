@@ -6,8 +6,11 @@ use gatepass_api::path;
 use gatepass_api::people::Activity;
 use gatepass_client::error::Error;
 
-use super::{REFUSAL_HEADER, SESSION_HEADER, refusal_cells, session_cells};
-use crate::cli::WhoArgs;
+use super::{
+    REFUSAL_HEADER, SESSION_HEADER, WIDE_SESSION_HEADER, refusal_cells, session_cells,
+    wide_session_cells,
+};
+use crate::cli::{WhoArgs, WhoFormat};
 use crate::command_line::CommandLine;
 use crate::fleet;
 use crate::fleet::receipt::{Outcome, Receipt, Reply, Row, items_by_cluster, print_failures};
@@ -21,10 +24,12 @@ pub fn who(command: &WhoArgs, system: &System<'_>, out: &mut impl Write) -> Resu
     let receipt = Receipt::new(
         CommandLine::new("who"),
         &command.connection,
-        command.output,
+        command.output.into(),
         results,
     );
-    receipt.print(system.ui, out, print_user_tables)
+    receipt.print(system.ui, out, |rows, out| {
+        print_user_tables(rows, command.output, out)
+    })
 }
 
 async fn list_users(api: &Api) -> Result<Reply<Activity>, ApiError> {
@@ -46,10 +51,19 @@ async fn list_users(api: &Api) -> Result<Reply<Activity>, ApiError> {
     Ok(reply)
 }
 
-fn print_user_tables(rows: &[Row<Activity>], out: &mut impl Write) -> io::Result<()> {
-    let sessions = items_by_cluster(rows, |users| &users.sessions)
-        .map(|(cluster, session)| prepend(cluster, session_cells(session)));
-    table::<6>(prepend("CLUSTER", SESSION_HEADER), sessions, out)?;
+fn print_user_tables(
+    rows: &[Row<Activity>],
+    format: WhoFormat,
+    out: &mut impl Write,
+) -> io::Result<()> {
+    let sessions = items_by_cluster(rows, |users| &users.sessions);
+    if format == WhoFormat::Wide {
+        let cells = sessions.map(|(cluster, it)| prepend(cluster, wide_session_cells(it)));
+        table::<7>(prepend("CLUSTER", WIDE_SESSION_HEADER), cells, out)?;
+    } else {
+        let cells = sessions.map(|(cluster, it)| prepend(cluster, session_cells(it)));
+        table::<6>(prepend("CLUSTER", SESSION_HEADER), cells, out)?;
+    }
 
     let mut refusals = items_by_cluster(rows, |users| &users.refused)
         .map(|(cluster, refusal)| prepend(cluster, refusal_cells(refusal)))

@@ -1,6 +1,8 @@
 //! `setup --replace` with int128/kubelogin, at an API server with OIDC flags.
 
+use std::fs;
 use std::os::unix::fs::symlink;
+use std::path::Path;
 
 use harness::break_glass::quorum::YES;
 use harness::client::machine::{Machine, groups};
@@ -20,12 +22,15 @@ use crate::assertions::assert_contains;
 const GUIDE: &str = "docs/migrating-from-kubelogin.md";
 
 #[test]
-#[ignore = "tools: needs kubelogin"]
+#[ignore = "tools: needs kubelogin and jq"]
 fn moves_a_user_from_kubelogin() {
     let dir = DIRS.dir("real-kubelogin");
     let idp = Idp::start(&dir.join("idp"));
     idp.set_user("alice", &json!({"groups": ["dev", "oncall"]}));
     let provider = format!("--oidc-issuer-url={}", idp.issuer);
+    let audit_policy = dir.join("audit-policy.json");
+    let policy = json!({"apiVersion": "audit.k8s.io/v1", "kind": "Policy", "rules": [{"level": "Metadata"}]});
+    fs::write(&audit_policy, policy.to_string()).expect("the directory is writable");
     let cluster = Cluster::start_with(
         &dir.join("cluster"),
         &[
@@ -35,6 +40,8 @@ fn moves_a_user_from_kubelogin() {
             "--oidc-username-claim=preferred_username",
             "--oidc-username-prefix=-",
             "--oidc-groups-claim=groups",
+            &format!("--audit-policy-file={}", audit_policy.display()),
+            &format!("--audit-log-path={}", dir.join("audit.log").display()),
         ],
     );
     allow_get_namespace(&cluster, "dev", "kube-system");
@@ -63,8 +70,7 @@ fn moves_a_user_from_kubelogin() {
 
     // The provider refuses a secret from a public client.
     use_kubelogin(&["--oidc-client-secret=wrong"]);
-    let messages = alice.replace().expect_ok().stderr;
-    assert_contains(&messages, "refuses kubelogin's client");
+    alice.assert_not_replaced(&["refuses kubelogin's client"]);
 
     use_kubelogin(&[]);
     until("the API server has fetched the provider's keys", || {
@@ -78,6 +84,20 @@ fn moves_a_user_from_kubelogin() {
         alice.view("prod-shop"),
         format!("{url} bills get-credential")
     );
+
+    let bob = Machine::without_desktop(&dir.join("bob"), "bob", &idp, None);
+    let bob = User::at(bob, &issuer).machine;
+    bob.gatepass(&["setup", url, "--yes"]).expect_ok();
+    bob.whoami();
+    find_the_remaining_users(&alice, &cluster, &dir);
+
+    // The way back, and the switch once more.
+    let switched = alice.kubeconfig_text();
+    let way_back = Example::find("docs/uninstalling.md", "OLD-CLUSTER")
+        .replace("OLD-CLUSTER", "api")
+        .replace("OLD-USER", "oidc");
+    way_back.assert_output(&run_in_terminal(&alice, &way_back.command));
+    fs::write(alice.machine.dir.join("kubeconfig"), switched).expect("the file is writable");
 
     // The shared API server has no OIDC flags, as after the guide's last step.
     let closed = DIRS.shared_cluster();
@@ -103,6 +123,38 @@ fn moves_a_user_from_kubelogin() {
     let user = alice.machine.whoami();
     assert_eq!(user["username"], "alice");
     assert_eq!(groups(&user), ["dev", "oncall", "system:authenticated"]);
+}
+
+/// Alice has used kubelogin, and has switched. Bob has only ever used Gatepass.
+fn find_the_remaining_users(alice: &User<'_>, cluster: &Cluster, dir: &Path) {
+    let as_administrator = |text| {
+        let example = Example::find(GUIDE, text);
+        let mut shell = alice.machine.command("sh");
+        shell.args(["-ec", &example.command]).current_dir(dir);
+        let output = alice
+            .machine
+            .run(shell.env("KUBECONFIG", cluster.admin_kubeconfig()));
+        let output = output.expect_ok().stdout;
+        example.assert_output(&output);
+        output
+    };
+
+    let count = as_administrator("/metrics");
+    alice.machine.whoami();
+    assert_eq!(as_administrator("/metrics"), count);
+
+    // The API server remembers a token for ten seconds.
+    until("a request with kubelogin is counted", || {
+        let old_way = ["--cluster=api", "--user=oidc", "auth", "whoami"];
+        alice.machine.kubectl(&old_way).expect_ok();
+        as_administrator("/metrics") != count
+    });
+
+    let users = as_administrator("audit.log");
+    assert!(
+        !users.contains("bob") && !users.contains("system:"),
+        "{users}"
+    );
 }
 
 fn switch_as_the_guide_shows(user: &User<'_>) -> String {

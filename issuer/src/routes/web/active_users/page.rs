@@ -59,6 +59,7 @@ mod tests {
     fn escapes_every_field() {
         let session = |user| ActiveSession {
             user,
+            groups: Some(vec!["<i>".into()]),
             session: "<i>".into(),
             by: "sudo debug: <i>".into(),
             since: "<i>2026-09-21T14:13:20Z".into(),

@@ -3,11 +3,12 @@
 
 use std::collections::BTreeSet;
 use std::io::{self, Write as _};
-use std::time::Duration;
+use std::iter::once;
 
 use gatepass_api::GROUP_PREFIX;
 use serde_json::{Value, json};
 use tempfile::{NamedTempFile, TempPath};
+use url::{Position, Url};
 
 use super::error::{ReplaceError, Side};
 use crate::cli::ConnectionArgs;
@@ -15,7 +16,6 @@ use crate::kubernetes::kubectl::{self, Failure, KubectlError, Show};
 
 const REVIEWS_PATH: &str = "/apis/authentication.k8s.io/v1/selfsubjectreviews";
 const SYSTEM_NAMESPACE: &str = "kube-system";
-const NAMESPACE_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The context in the temporary kubeconfig. If a script named kubectl insists on its own
 /// kubeconfig, this name makes it fail instead of answering for another context.
@@ -25,7 +25,17 @@ const TRIAL_CONTEXT: &str = "gatepass-setup-trial";
 pub(super) struct Connection {
     side: Side,
     args: ConnectionArgs,
-    _kubeconfig: Option<TempPath>,
+    prefix: PathPrefix,
+    temporary_files: Vec<TempPath>,
+}
+
+/// The path of a server such as `https://proxy.example.com/prod`. With `--raw`, kubectl drops it
+/// before version 1.34, and would reach another cluster. So the path moves from the server to each
+/// request. Without `--raw`, kubectl would run a failing credential plugin several times.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct PathPrefix {
+    path: String,
+    flags: Vec<String>,
 }
 
 pub(super) struct Identity {
@@ -67,30 +77,53 @@ pub(super) enum ClusterMatch {
 }
 
 impl Connection {
-    /// Uses the kubelogin context.
-    pub(super) fn to_context(name: &str, kubeconfig: Option<&str>) -> Self {
-        Self {
-            side: Side::Kubelogin,
-            args: ConnectionArgs::new(Some(name), kubeconfig),
-            _kubeconfig: None,
-        }
+    /// Uses the kubelogin context, whose cluster entry has the settings `cluster`.
+    pub(super) fn to_context(
+        name: &str,
+        kubeconfig: Option<&str>,
+        cluster: &Value,
+        kuberc: Option<&str>,
+    ) -> Result<Self, ReplaceError> {
+        let args = ConnectionArgs::new(Some(name), kubeconfig);
+        Self::new(Side::Kubelogin, args, cluster, kuberc)
     }
 
     /// Uses Gatepass's entries, which are not in the user's kubeconfig yet.
-    pub(super) fn to_entries(cluster: &Value, user: &Value) -> Result<Self, ReplaceError> {
+    pub(super) fn to_entries(
+        cluster: &Value,
+        user: &Value,
+        kuberc: Option<&str>,
+    ) -> Result<Self, ReplaceError> {
         let name = TRIAL_CONTEXT;
-        let kubeconfig = temporary_file(&json!({
+        let kubeconfig = json!({
             "apiVersion": "v1",
             "kind": "Config",
             "clusters": [{"name": name, "cluster": cluster}],
             "users": [{"name": name, "user": user}],
             "contexts": [{"name": name, "context": {"cluster": name, "user": name}}],
-        }))?;
+        });
+        let kubeconfig = temporary_file(&kubeconfig.to_string())?;
+
+        let args = ConnectionArgs::new(Some(name), Some(&kubeconfig.to_string_lossy()));
+        let mut connection = Self::new(Side::Gatepass, args, cluster, kuberc)?;
+        connection.temporary_files.push(kubeconfig);
+        Ok(connection)
+    }
+
+    fn new(
+        side: Side,
+        mut args: ConnectionArgs,
+        cluster: &Value,
+        kuberc: Option<&str>,
+    ) -> Result<Self, ReplaceError> {
+        let kuberc = kuberc.map(temporary_file).transpose()?;
+        args.kuberc = kuberc.as_deref().map(Into::into);
 
         Ok(Self {
-            side: Side::Gatepass,
-            args: ConnectionArgs::new(Some(name), Some(&kubeconfig.to_string_lossy())),
-            _kubeconfig: Some(kubeconfig),
+            side,
+            args,
+            prefix: PathPrefix::of(cluster),
+            temporary_files: kuberc.into_iter().collect(),
         })
     }
 
@@ -98,23 +131,30 @@ impl Connection {
     /// and runs a failing credential plugin only once.
     pub(super) async fn identity(&self) -> Result<Identity, ReplaceError> {
         let review = json!({"apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview"});
-        let review = temporary_file(&review)?;
-        let args = [
-            "create",
-            "--raw",
-            REVIEWS_PATH,
-            "-f",
-            &review.to_string_lossy(),
-        ];
+        let review = temporary_file(&review.to_string())?;
+        let command = ["create", "-f", &review.to_string_lossy()];
 
-        let output = kubectl::run_with_retry(&self.args, &args, Show::Messages).await;
+        let output = self.request(&command, REVIEWS_PATH, Show::Messages).await;
         let output = output.map_err(|error| ReplaceError::no_identity(self.side, error))?;
         Identity::parse(&output).ok_or(ReplaceError::Malformed(self.side))
     }
 
+    /// kubectl always gets the terminal, because kubelogin may need it for every request.
+    async fn request(
+        &self,
+        command: &[&str],
+        path: &str,
+        show: Show,
+    ) -> Result<Vec<u8>, KubectlError> {
+        let raw = format!("--raw={}{path}", self.prefix.path);
+        let flags = once(&raw).chain(&self.prefix.flags).map(String::as_str);
+        let args: Vec<_> = command.iter().copied().chain(flags).collect();
+        kubectl::run_with_retry(&self.args, &args, show).await
+    }
+
     async fn namespace(&self, name: &str) -> Result<Namespace, ReplaceError> {
-        let url = format!("--raw=/api/v1/namespaces/{name}");
-        let output = kubectl::query(&self.args, &["get", &url], NAMESPACE_TIMEOUT).await;
+        let path = format!("/api/v1/namespaces/{name}");
+        let output = self.request(&["get"], &path, Show::Login).await;
 
         match output.as_ref().map_err(KubectlError::failure) {
             Err(Failure::Forbidden) => return Ok(Namespace::Forbidden),
@@ -127,6 +167,25 @@ impl Connection {
         let uid = object.and_then(|object| object["metadata"]["uid"].as_str().map(str::to_owned));
         uid.map(Namespace::Uid)
             .ok_or(ReplaceError::Malformed(self.side))
+    }
+}
+
+impl PathPrefix {
+    fn of(cluster: &Value) -> Self {
+        let url = Url::parse(cluster["server"].as_str().unwrap_or_default()).ok();
+        let Some(url) = url.filter(|url| url.has_host() && url.path() != "/") else {
+            return Self::default();
+        };
+
+        // `--server` alone would clear the entry's `tls-server-name`.
+        let tls_name = cluster["tls-server-name"].as_str().unwrap_or_default();
+        Self {
+            path: url.path().trim_end_matches('/').into(),
+            flags: vec![
+                format!("--server={}", &url[..Position::BeforePath]),
+                format!("--tls-server-name={tls_name}"),
+            ],
+        }
     }
 }
 
@@ -168,10 +227,11 @@ impl Difference {
 pub(super) async fn compare_clusters(
     old: &Connection,
     new: &Connection,
-    context_namespace: &str,
+    context_namespaces: &[String],
 ) -> Result<ClusterMatch, ReplaceError> {
     let mut result = ClusterMatch::Unknown;
-    for namespace in [SYSTEM_NAMESPACE, context_namespace] {
+    let others = context_namespaces.iter().map(String::as_str);
+    for namespace in once(SYSTEM_NAMESPACE).chain(others.filter(|name| *name != SYSTEM_NAMESPACE)) {
         let responses = Responses {
             namespace: namespace.into(),
             old: old.namespace(namespace).await?,
@@ -193,10 +253,10 @@ pub(super) async fn compare_clusters(
 }
 
 /// Only the user can read the file. It is closed, so that kubectl can open it on Windows.
-fn temporary_file(content: &Value) -> Result<TempPath, ReplaceError> {
+fn temporary_file(content: &str) -> Result<TempPath, ReplaceError> {
     let write = || -> io::Result<TempPath> {
         let mut file = NamedTempFile::with_prefix("gatepass-setup-")?;
-        file.write_all(content.to_string().as_bytes())?;
+        file.write_all(content.as_bytes())?;
         Ok(file.into_temp_path())
     };
     write().map_err(ReplaceError::TemporaryFile)
@@ -210,6 +270,22 @@ mod tests {
         let user = json!({"username": username, "groups": groups});
         let review = json!({"kind": "SelfSubjectReview", "status": {"userInfo": user}});
         Identity::parse(format!("a script's banner\n{review}").as_bytes()).unwrap()
+    }
+
+    #[test]
+    fn path_moves_from_the_server_to_the_request() {
+        for server in ["https://api", "https://api:6443/", "api:6443"] {
+            let prefix = PathPrefix::of(&json!({"server": server}));
+            assert_eq!(prefix, PathPrefix::default(), "{server}");
+        }
+
+        let cluster = json!({"server": "https://[::1]:8443/k8s/c-1/", "tls-server-name": "proxy"});
+        let prefix = PathPrefix::of(&cluster);
+        assert_eq!(prefix.path, "/k8s/c-1");
+        assert_eq!(
+            prefix.flags,
+            ["--server=https://[::1]:8443", "--tls-server-name=proxy"]
+        );
     }
 
     #[test]

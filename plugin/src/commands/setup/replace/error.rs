@@ -26,8 +26,20 @@ pub(super) enum Side {
 /// Why `setup --replace` has left the kubeconfig as it was.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ReplaceError {
-    #[error("the context {} does not log in with int128/kubelogin; nothing was written", Escaped(.0))]
-    NotKubelogin(String),
+    /// `candidates` are the contexts that run kubelogin.
+    #[error("the kubeconfig has no context {}; nothing was written", Escaped(name))]
+    NoContext {
+        name: String,
+        candidates: Vec<String>,
+    },
+    #[error(
+        "the context {} does not log in with int128/kubelogin; nothing was written",
+        Escaped(name)
+    )]
+    NotKubelogin {
+        name: String,
+        candidates: Vec<String>,
+    },
     #[error(
         "the user entry of the context {} impersonates with `{}`, which the new entry would not; \
          nothing was written",
@@ -53,27 +65,25 @@ pub(super) enum ReplaceError {
     NoKubectl(#[source] io::Error),
     /// The user has already seen kubectl's messages.
     #[error("cannot find out who you are with {side}; no context was changed")]
-    NoIdentity {
-        side: Side,
-        source: KubectlError,
-        manual_steps: Option<String>,
-    },
+    NoIdentity { side: Side, source: KubectlError },
     #[error("cannot read a namespace with {0}, so no context was changed: {1}")]
     NoNamespace(Side, #[source] KubectlError),
     #[error("kubectl did not print a Kubernetes object with {0}; no context was changed")]
     Malformed(Side),
     #[error("your username or groups would change; no context was changed")]
-    OtherIdentity {
-        issuer: IssuerUrl,
-        manual_steps: String,
-    },
+    OtherIdentity { issuer: IssuerUrl },
     #[error("the context is for another cluster than this issuer; no context was changed")]
     OtherCluster,
     #[error(
         "the context seems to be for another cluster than this issuer, because the two responses \
          differ; no context was changed"
     )]
-    OtherAccess { manual_steps: String },
+    OtherAccess,
+    #[error(
+        "only you can confirm that these contexts are for the issuer's cluster, but there is no \
+         terminal; no context was changed"
+    )]
+    UnknownCluster,
     #[error("setup was canceled; the issuer is now trusted, but no context was changed")]
     Declined,
 }
@@ -82,11 +92,7 @@ impl ReplaceError {
     pub(super) fn no_identity(side: Side, source: KubectlError) -> Self {
         match source {
             KubectlError::Spawn(error) => Self::NoKubectl(error),
-            source => Self::NoIdentity {
-                side,
-                source,
-                manual_steps: None,
-            },
+            source => Self::NoIdentity { side, source },
         }
     }
 
@@ -113,11 +119,42 @@ impl ReplaceError {
         }
     }
 
-    pub(super) fn with_manual_steps(mut self, steps: String) -> Self {
-        if let Self::NoIdentity { manual_steps, .. } = &mut self {
-            *manual_steps = Some(steps);
+    /// The words that introduce the steps for a switch by hand. There are none if that switch would
+    /// break the contexts, or move them to another cluster.
+    fn when_to_switch_by_hand(&self) -> Option<&'static str> {
+        match self {
+            Self::NoIdentity {
+                side: Side::Kubelogin,
+                ..
+            }
+            | Self::NoNamespace(Side::Kubelogin, _)
+            | Self::Malformed(Side::Kubelogin) => {
+                Some("if kubelogin or its server cannot be repaired, and this is the right cluster")
+            }
+            Self::OtherIdentity { .. } => Some("if they intend the change"),
+            Self::OtherAccess | Self::UnknownCluster | Self::NoNamespace(Side::Gatepass, _) => {
+                Some("if you are sure that this is the right cluster")
+            }
+            _ => None,
         }
-        self
+    }
+}
+
+/// A comparison that has not allowed the switch.
+#[derive(Debug, thiserror::Error)]
+#[error("{cause}")]
+pub(super) struct Unverified {
+    pub(super) cause: ReplaceError,
+    pub(super) manual_steps: String,
+}
+
+impl CommandError for Unverified {
+    fn hint(&self) -> Option<String> {
+        let condition = self.cause.when_to_switch_by_hand();
+        let by_hand = condition.map(|condition| format!("{condition}, {}", self.manual_steps));
+
+        let hints: Vec<_> = self.cause.hint().into_iter().chain(by_hand).collect();
+        (!hints.is_empty()).then(|| hints.join("\n  "))
     }
 }
 
@@ -127,10 +164,17 @@ impl CommandError for ReplaceError {
             "check that you have named the right context, and used this cluster's setup command";
 
         Some(match self {
-            Self::NotKubelogin(_) => {
-                "name a context whose user runs `kubectl oidc-login get-token`, or omit --replace \
-                 to add a second context"
-                    .into()
+            Self::NoContext { candidates, .. } | Self::NotKubelogin { candidates, .. } => {
+                match candidates.as_slice() {
+                    [] => "no context runs `kubectl oidc-login get-token`, so omit \
+                           --from-kubelogin and --replace"
+                        .into(),
+                    names => format!(
+                        "pass the kubelogin context for this cluster to --from-kubelogin. These \
+                         contexts use kubelogin: {}",
+                        Escaped(names.join(", "))
+                    ),
+                }
             }
             Self::Impersonates(..) => {
                 "omit --replace to add a second context, and pass --as to kubectl when you need it"
@@ -143,13 +187,6 @@ impl CommandError for ReplaceError {
                     .into()
             }
             Self::NoKubectl(_) => Failure::NotInstalled.hint()?.into(),
-            Self::NoIdentity {
-                manual_steps: Some(steps),
-                ..
-            } => format!(
-                "fix the error above, and run the command again. If kubelogin or its server is \
-                 gone for good, {steps}"
-            ),
             Self::NoIdentity { source, .. } if source.failure().is_unauthorized() => {
                 format!("{CHECK_CONTEXT}; if so, send these messages to your platform team")
             }
@@ -157,21 +194,15 @@ impl CommandError for ReplaceError {
                 let fallback = "fix the error above, and run the command again";
                 source.failure().hint().unwrap_or(fallback).into()
             }
-            Self::OtherIdentity {
-                issuer,
-                manual_steps,
-            } => format!(
+            Self::OtherIdentity { issuer } => format!(
                 "send this output to your platform team\
                  \n  once they have corrected it, or if you used the wrong account, log in again \
                  and then repeat the setup command:\
-                 \n    kubectl gatepass login {}\
-                 \n  if they intend the change, {manual_steps}",
+                 \n    kubectl gatepass login {}",
                 argument(issuer.as_str(), "<URL>")
             ),
-            Self::OtherCluster => CHECK_CONTEXT.into(),
-            Self::OtherAccess { manual_steps } => {
-                format!("{CHECK_CONTEXT}. If you are sure, {manual_steps}")
-            }
+            Self::OtherCluster | Self::OtherAccess => CHECK_CONTEXT.into(),
+            Self::UnknownCluster => "repeat the command in a terminal".into(),
             Self::TemporaryFile(_) | Self::Malformed(_) | Self::Declined => return None,
         })
     }
@@ -179,7 +210,8 @@ impl CommandError for ReplaceError {
     fn is_usage_error(&self) -> bool {
         matches!(
             self,
-            Self::NotKubelogin(_)
+            Self::NoContext { .. }
+                | Self::NotKubelogin { .. }
                 | Self::Impersonates(..)
                 | Self::HiddenEntry { .. }
                 | Self::OtherProfile

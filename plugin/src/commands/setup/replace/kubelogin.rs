@@ -1,9 +1,12 @@
 //! What `setup` knows about int128/kubelogin: its user entries and its token cache.
 
+use std::path::Path;
+
 use gatepass_client::text::escape::argument;
 use serde_json::Value;
 
 use super::error::ReplaceError;
+use crate::commands::setup::kubeconfig::{Kubeconfig, List};
 
 const GET_TOKEN: &str = "get-token";
 const CACHE_FLAG: &str = "--token-cache-dir";
@@ -22,10 +25,34 @@ pub(super) fn is_run_by(user: &Value) -> bool {
     words.contains(&GET_TOKEN) && words.iter().any(identifies_kubelogin)
 }
 
+/// The name and the server of each context that runs kubelogin.
+pub(super) fn contexts(kubeconfig: &Kubeconfig) -> Vec<(String, String)> {
+    let contexts = kubeconfig.entries(List::Contexts).into_iter();
+    let with_server = |(name, context): (&str, &Value)| {
+        let user = kubeconfig.user(context["user"].as_str()?)?;
+        let cluster = kubeconfig.cluster(context["cluster"].as_str()?).ok()?;
+        let server = cluster["server"].as_str()?;
+        is_run_by(user).then(|| (name.to_owned(), server.to_owned()))
+    };
+    contexts.filter_map(with_server).collect()
+}
+
+pub(super) fn context_names(kubeconfig: &Kubeconfig) -> Vec<String> {
+    let contexts = contexts(kubeconfig).into_iter();
+    contexts.map(|(name, _)| name).collect()
+}
+
 /// Refuses an entry that impersonates, because the new entry would act as the user instead.
-pub(super) fn require_replaceable(context: &str, user: &Value) -> Result<(), ReplaceError> {
+pub(super) fn require_replaceable(
+    context: &str,
+    user: &Value,
+    kubeconfig: &Kubeconfig,
+) -> Result<(), ReplaceError> {
     if !is_run_by(user) {
-        return Err(ReplaceError::NotKubelogin(context.into()));
+        return Err(ReplaceError::NotKubelogin {
+            name: context.into(),
+            candidates: context_names(kubeconfig),
+        });
     }
 
     let is_set = |key: &&str| match &user[key] {
@@ -41,23 +68,23 @@ pub(super) fn require_replaceable(context: &str, user: &Value) -> Result<(), Rep
     }
 }
 
-/// The command that deletes all tokens in this entry's cache. A wrapper's arguments are left out,
-/// because they may include a secret.
-pub(super) fn clean_command(user: &Value) -> String {
+/// The command that deletes all tokens in this entry's cache, if there is a safe one. `clean` deletes
+/// a whole directory, so it must be kubelogin's own. A wrapper may choose another directory, or run
+/// a kubelogin that exists only in a container.
+pub(super) fn clean_command(user: &Value) -> Option<String> {
     let args = args(user);
-    let mut command = match user["exec"]["command"].as_str() {
-        Some(program) if args.first() == Some(&GET_TOKEN) => {
-            format!("{} clean", argument(program, "kubelogin"))
-        }
-        _ => "kubectl oidc-login clean".to_owned(),
-    };
-
-    let mut args = args.into_iter();
-    let flag_rest = args.find_map(|arg| arg.strip_prefix(CACHE_FLAG));
-    if let Some(dir) = flag_rest.and_then(|rest| rest.strip_prefix('=').or_else(|| args.next())) {
-        command += &format!(" {CACHE_FLAG}={}", argument(dir, "<DIRECTORY>"));
+    if args.iter().any(|arg| arg.starts_with(CACHE_FLAG)) {
+        return None;
     }
-    command
+
+    let program = user["exec"]["command"].as_str()?;
+    let name = Path::new(program).file_stem()?.to_str()?;
+    let subcommand = match (name, args.as_slice()) {
+        ("kubectl", ["oidc-login", GET_TOKEN, ..]) => "oidc-login clean",
+        ("kubelogin" | "kubectl-oidc_login", [GET_TOKEN, ..]) => "clean",
+        _ => return None,
+    };
+    Some(format!("{} {subcommand}", argument(program, name)))
 }
 
 fn args(user: &Value) -> Vec<&str> {
@@ -73,6 +100,10 @@ mod tests {
 
     fn user(command: &str, args: &[&str]) -> Value {
         json!({"exec": {"command": command, "args": args}})
+    }
+
+    fn require_replaceable(context: &str, user: &Value) -> Result<(), ReplaceError> {
+        super::require_replaceable(context, user, &Kubeconfig { files: Vec::new() })
     }
 
     #[test]
@@ -98,7 +129,7 @@ mod tests {
         ] {
             let result = require_replaceable("prod", &user);
             assert!(
-                matches!(result, Err(ReplaceError::NotKubelogin(_))),
+                matches!(result, Err(ReplaceError::NotKubelogin { .. })),
                 "{user}"
             );
         }
@@ -123,25 +154,35 @@ mod tests {
     }
 
     #[test]
-    fn clean_command_fits_the_installation_and_the_cache() {
+    fn clean_command_fits_the_installation() {
         for (user, expected) in [
+            (user("kubelogin.exe", &["get-token"]), "kubelogin.exe clean"),
             (
-                user("kubelogin", &["get-token", "--token-cache-dir", "/a b"]),
-                r#"kubelogin clean --token-cache-dir="/a b""#,
+                user("/bin/kubectl-oidc_login", &["get-token"]),
+                "/bin/kubectl-oidc_login clean",
             ),
             (
-                user(
-                    "kubectl",
-                    &["oidc-login", "get-token", "--token-cache-dir=/a"],
-                ),
-                "kubectl oidc-login clean --token-cache-dir=/a",
-            ),
-            (
-                user("env", &["SECRET=1", "kubectl", "oidc-login", "get-token"]),
+                user("kubectl", &["oidc-login", "get-token"]),
                 "kubectl oidc-login clean",
             ),
         ] {
-            assert_eq!(clean_command(&user), expected);
+            assert_eq!(clean_command(&user).as_deref(), Some(expected));
+        }
+    }
+
+    #[test]
+    fn no_clean_command_for_another_directory_or_a_wrapper() {
+        for user in [
+            user("kubelogin", &["get-token", "--token-cache-dir", "~/.kube"]),
+            user(
+                "kubectl",
+                &["oidc-login", "get-token", "--token-cache-dir=/a"],
+            ),
+            user("docker", &["run", "kubelogin", "get-token"]),
+            user("sh", &["-c", "kubectl oidc-login get-token"]),
+            user("kubelogin-in-docker", &["get-token"]),
+        ] {
+            assert_eq!(clean_command(&user), None, "{user}");
         }
     }
 }

@@ -1,7 +1,10 @@
 //! The messages of `setup --replace`.
 
+use std::collections::BTreeSet;
+
 use gatepass_api::GROUP_PREFIX;
 use gatepass_client::text::escape::{self, Escaped, argument};
+use gatepass_client::text::server::same_url;
 use gatepass_terminal::Screen;
 
 use super::compare::{Difference, Identity, Namespace, Responses};
@@ -12,6 +15,15 @@ use crate::commands::setup::kubeconfig::{Kubeconfig, List};
 use crate::commands::setup::yaml_file::YamlFile;
 use crate::output::format_table;
 
+pub(in crate::commands::setup) fn nothing_changed(context: &str) -> String {
+    format!(
+        "the context {} already uses Gatepass with this issuer; nothing was changed\
+         \n  to update the trust and the entry, as after a change of the issuer's CA or identity \
+         provider, repeat the command without --replace",
+        Escaped(context)
+    )
+}
+
 /// Lists the contexts and the files that would change.
 pub(super) fn plan<'a>(
     switch: &Switch,
@@ -19,8 +31,8 @@ pub(super) fn plan<'a>(
     screen: Screen,
 ) -> String {
     let old = &switch.old;
-    let new_server = switch.cluster["server"].as_str().unwrap_or_default();
-    let rows = (old.names.iter()).map(|name| [name.clone(), old.server.clone(), new_server.into()]);
+    let row = |name: &String| [name, old.server(), switch.new_server()].map(str::to_owned);
+    let rows = old.names.iter().map(row);
     let table = format_table(["CONTEXT", "OLD SERVER", "NEW SERVER"], rows, screen);
 
     let mut text = format!("contexts to switch to Gatepass\n{table}files to write");
@@ -85,11 +97,21 @@ pub(super) fn uids(responses: &Responses) -> String {
     )
 }
 
+pub(super) fn servers(switch: &Switch) -> String {
+    format!(
+        "continue only if both of these servers are for the cluster {}{}{}",
+        Escaped(&switch.cluster_title),
+        row("with kubelogin", switch.old.server()),
+        row("with Gatepass", switch.new_server())
+    )
+}
+
 fn row(label: &str, value: &str) -> String {
     format!("\n  {label:<19}{}", Escaped(value))
 }
 
 /// Builds the commands that the user may run next, each on a line of its own.
+#[derive(Clone, Copy)]
 pub(super) struct Commands<'a> {
     pub(super) issuer: &'a str,
     /// The value of `--kubeconfig`.
@@ -115,15 +137,14 @@ impl Commands<'_> {
             );
         }
 
-        let setup = format!("gatepass setup {}", argument(self.issuer, "<URL>"));
         let entries = [("cluster", &*added.cluster), ("user", &*added.user)];
-        let mut steps = vec![
-            self.kubectl(&setup, &[], &[("from-kubelogin", context)]),
-            self.kubectl("config set-context", &[context], &entries),
-        ];
+        let mut steps = vec![self.setup(context)];
+        for name in &switch.old.names {
+            steps.push(self.kubectl("config set-context", &[name], &entries));
+        }
 
         // This step comes last, because a shell runs the lines that follow an unfilled placeholder.
-        if let Some(url) = &switch.old.proxy_url {
+        if let Some(url) = switch.old.proxy_url() {
             // Users send this output to others, so it must not contain the proxy's password.
             let url = if url.contains('@') {
                 "<URL>".into()
@@ -139,7 +160,8 @@ impl Commands<'_> {
         format!("switch by hand, stopping if a command fails:{steps}")
     }
 
-    /// Says how to undo the switch, and how to delete what no context in `kubeconfig` needs.
+    /// Says how to undo the switch, which contexts still use kubelogin, and how to delete what no
+    /// context in `kubeconfig` needs.
     pub(super) fn after_switch(&self, switch: &Switch, kubeconfig: &Kubeconfig) -> String {
         let old = &switch.old;
         let mut text = match old.names.len() {
@@ -153,10 +175,55 @@ impl Commands<'_> {
             text += &self.kubectl("config set-context", &[name], &entries);
         }
 
+        text += &self.remaining_contexts(switch, kubeconfig);
+
         let cleanup = self.cleanup(old, [kubeconfig, &switch.excluded_files]);
         if !cleanup.is_empty() {
             text += "\n\nonce you are sure, delete what this kubeconfig no longer needs:";
             text += &cleanup;
+        }
+        text
+    }
+
+    /// Includes the contexts that kubectl sees only when their file is used alone.
+    fn remaining_contexts(&self, switch: &Switch, kubeconfig: &Kubeconfig) -> String {
+        let visible = kubelogin::contexts(kubeconfig);
+        let mut remaining: Vec<_> = visible.iter().map(|it| (it.clone(), None)).collect();
+        for (path, file) in kubeconfig
+            .single_files()
+            .chain(switch.excluded_files.single_files())
+        {
+            let contexts = kubelogin::contexts(&file).into_iter();
+            let hidden = contexts.filter(|context| !visible.contains(context));
+            remaining.extend(hidden.map(|context| (context, Some(path.to_string_lossy()))));
+        }
+
+        let mut commands = String::new();
+        let mut other_names = BTreeSet::new();
+        for ((name, server), path) in &remaining {
+            if same_url(server, switch.old.server()) {
+                let kubeconfig = path.as_deref().or(self.kubeconfig);
+                commands += &Commands {
+                    kubeconfig,
+                    ..*self
+                }
+                .setup(name);
+                commands += " --replace";
+            } else {
+                other_names.insert(name.as_str());
+            }
+        }
+
+        let mut text = String::new();
+        if !commands.is_empty() {
+            text +=
+                "\n\nother contexts for the same server still use kubelogin; to switch them, run:";
+            text += &commands;
+        }
+        if !other_names.is_empty() {
+            let names = Vec::from_iter(other_names).join(", ");
+            text += "\n\nthese contexts have other servers, and still use kubelogin: ";
+            text += &Escaped(names).to_string();
         }
         text
     }
@@ -181,9 +248,19 @@ impl Commands<'_> {
         // `clean` deletes the tokens of all clusters.
         let mut users = entries(List::Users);
         if !users.any(|(name, user)| kubelogin::is_run_by(user) && is_used("user", name)) {
-            commands += &format!("\n    {}", kubelogin::clean_command(&old.user));
+            commands += &match kubelogin::clean_command(&old.user) {
+                Some(command) => format!("\n    {command}"),
+                None => {
+                    "\nthen delete the token files in kubelogin's cache directory by hand".into()
+                }
+            };
         }
         commands
+    }
+
+    fn setup(&self, context: &str) -> String {
+        let command = format!("gatepass setup {}", argument(self.issuer, "<URL>"));
+        self.kubectl(&command, &[], &[("from-kubelogin", context)])
     }
 
     fn kubectl(&self, command: &str, names: &[&str], options: &[(&str, &str)]) -> String {

@@ -1,5 +1,7 @@
 //! Points kubelogin's contexts at new cluster and user entries, in memory.
 
+use std::collections::BTreeSet;
+
 use gatepass_api::kubeconfig::user_name;
 use serde_json::{Value, json};
 
@@ -7,18 +9,19 @@ use super::error::ReplaceError;
 use crate::commands::setup::SetupError;
 use crate::commands::setup::edit::Edit;
 use crate::commands::setup::entries::{Names, context_entry, entries, profile_argument};
-use crate::commands::setup::kubeconfig::{Kubeconfig, List, namespace, normalize};
+use crate::commands::setup::kubeconfig::{Kubeconfig, List, SUFFIX, namespace, normalize};
 
 /// The contexts that have the same cluster and user entries as the one that the user has named.
 pub(super) struct OldContexts {
     /// Sorted, as `kubectl config` sorts them when it rewrites a file.
     pub(super) names: Vec<String>,
-    /// The namespace of the named context.
-    pub(super) namespace: String,
+    /// Their namespaces, each listed once.
+    pub(super) namespaces: Vec<String>,
     pub(super) cluster_name: String,
     pub(super) user_name: String,
-    pub(super) server: String,
-    pub(super) proxy_url: Option<String>,
+    /// The settings of the cluster entry.
+    pub(super) cluster: Value,
+    /// The settings of the user entry.
     pub(super) user: Value,
 }
 
@@ -30,24 +33,30 @@ impl OldContexts {
         let cluster = kubeconfig.cluster(cluster_name)?;
 
         let contexts = kubeconfig.entries(List::Contexts).into_iter();
-        let mut names: Vec<_> = contexts
+        let (names, namespaces): (BTreeSet<_>, BTreeSet<_>) = contexts
             .filter(|(_, other)| other["cluster"] == cluster_name && other["user"] == user_name)
-            .map(|(name, _)| name.to_owned())
-            .collect();
-        names.sort();
+            .map(|(name, context)| (name.to_owned(), namespace(context).to_owned()))
+            .unzip();
 
         Ok(Self {
-            names,
-            namespace: namespace(context).into(),
+            names: names.into_iter().collect(),
+            namespaces: namespaces.into_iter().collect(),
             cluster_name: cluster_name.into(),
             user_name: user_name.into(),
-            server: cluster["server"].as_str().unwrap_or_default().into(),
-            proxy_url: cluster["proxy-url"].as_str().map(str::to_owned),
+            cluster,
             user: kubeconfig
                 .user(user_name)
                 .map(normalize)
                 .unwrap_or_default(),
         })
+    }
+
+    pub(super) fn server(&self) -> &str {
+        self.cluster["server"].as_str().unwrap_or_default()
+    }
+
+    pub(super) fn proxy_url(&self) -> Option<&str> {
+        self.cluster["proxy-url"].as_str()
     }
 
     /// Refuses a context that has another cluster or user when its file is used alone, because the
@@ -78,8 +87,8 @@ impl OldContexts {
             |old: &Self| ["command", "args", "env"].map(|key| old.user["exec"][key].clone());
 
         self.names == other.names
-            && self.server == other.server
-            && self.proxy_url == other.proxy_url
+            && self.server() == other.server()
+            && self.proxy_url() == other.proxy_url()
             && self.cluster_name == other.cluster_name
             && self.user_name == other.user_name
             && self.user["as"] == other.user["as"]
@@ -95,14 +104,17 @@ pub(super) struct Switch {
     pub(super) user: Value,
     /// Files that stay unchanged, but that kubectl usually merges with the changed ones.
     pub(super) excluded_files: Kubeconfig,
-    preferred_name: String,
+    /// The context that becomes the current one.
+    pub(super) selected: Option<String>,
+    /// The name that the issuer gives its cluster.
+    pub(super) cluster_title: String,
     issuer: String,
 }
 
 impl Switch {
     pub(super) fn new(old: OldContexts, edit: &Edit<'_>, excluded_files: Kubeconfig) -> Self {
         let mut server = edit.server.clone();
-        server["proxy-url"] = json!(old.proxy_url);
+        server["proxy-url"] = json!(old.proxy_url());
         let entries = entries(
             &Names::default(),
             &server,
@@ -117,7 +129,8 @@ impl Switch {
             cluster: normalize(&entries["clusters"][0]["cluster"]),
             user: normalize(&entries["users"][0]["user"]),
             excluded_files,
-            preferred_name: edit.discovery.cluster.name.clone(),
+            selected: (edit.command.from_kubelogin.clone()).filter(|_| edit.command.switch),
+            cluster_title: edit.discovery.cluster.name.clone(),
             issuer: edit.pins.url.clone(),
         }
     }
@@ -134,6 +147,19 @@ impl Switch {
             });
             kubeconfig.merge_beside_context(context, entries);
         }
+
+        if let Some(context) = &self.selected {
+            kubeconfig.merge(&json!({"current-context": context}));
+        }
+    }
+
+    pub(super) fn new_server(&self) -> &str {
+        self.cluster["server"].as_str().unwrap_or_default()
+    }
+
+    /// In direct mode, the contexts keep their address, so they cannot move to another cluster.
+    pub(super) fn keeps_server(&self) -> bool {
+        self.new_server() == self.old.server()
     }
 
     /// Whether a switch by hand to the entries `names` would give a context another address, or a
@@ -157,9 +183,12 @@ impl Switch {
             entries.any(|(other, settings)| other == name && normalize(settings) != *wanted)
         };
 
-        let mut cluster = kubeconfig.available_name(&self.preferred_name, &self.issuer);
+        // Two issuers may give their clusters one name, and two files that are switched separately
+        // may later be merged. Their old entries must already have had distinct names for that.
+        let preferred = format!("{}{SUFFIX}", self.old.cluster_name);
+        let mut cluster = kubeconfig.available_name(&preferred, &self.issuer);
         while is_taken(List::Clusters, &cluster, &self.cluster) {
-            cluster.push_str("-gatepass");
+            cluster.push_str(SUFFIX);
         }
 
         let mut user = user_name(&cluster);

@@ -49,7 +49,7 @@ fn plan(files: &[Value], name: &str) -> Switch {
     let old = OldContexts::find(&read(files), name).unwrap();
     let cluster = json!({
         "server": ISSUER,
-        "proxy-url": old.proxy_url,
+        "proxy-url": old.proxy_url(),
         "extensions": [{"name": "exec", "extension": {"issuer": ISSUER}}],
     });
     Switch {
@@ -57,7 +57,8 @@ fn plan(files: &[Value], name: &str) -> Switch {
         cluster: normalize(&cluster),
         user: json!({"exec": {"args": ["get-credential", "--issuer", ISSUER]}}),
         excluded_files: Kubeconfig { files: Vec::new() },
-        preferred_name: "prod".into(),
+        selected: None,
+        cluster_title: "prod".into(),
         issuer: ISSUER.into(),
     }
 }
@@ -127,10 +128,10 @@ fn each_route_keeps_its_own_proxy() {
         let after = read(&switch(&switch(&before, first), second));
 
         let cluster_of = |name| OldContexts::find(&after, name).unwrap();
-        assert_eq!(cluster_of("office").server, ISSUER);
-        assert_eq!(cluster_of("office").proxy_url, None);
-        assert_eq!(cluster_of("home").server, ISSUER);
-        assert_eq!(cluster_of("home").proxy_url.unwrap(), "socks5://p");
+        assert_eq!(cluster_of("office").server(), ISSUER);
+        assert_eq!(cluster_of("office").proxy_url(), None);
+        assert_eq!(cluster_of("home").server(), ISSUER);
+        assert_eq!(cluster_of("home").proxy_url(), Some("socks5://p"));
     }
 }
 
@@ -271,4 +272,53 @@ fn manual_steps_do_not_reuse_entries_with_another_address_or_profile() {
         *file.pointer_mut(pointer).unwrap() = value;
         assert!(!has_commands(file), "{pointer}");
     }
+}
+
+#[test]
+fn files_that_are_switched_separately_can_be_merged() {
+    let names = ["acme", "globex"].map(|customer| {
+        let mut config = file(&[context(customer, customer, "oidc")]);
+        config["clusters"][0]["name"] = customer.into();
+        switch(&[config], customer)[0]["contexts"][0]["context"].clone()
+    });
+
+    assert_ne!(names[0]["cluster"], names[1]["cluster"]);
+    assert_ne!(names[0]["user"], names[1]["user"]);
+}
+
+#[test]
+fn names_every_context_that_still_uses_kubelogin() {
+    let mut first = file(&[
+        context("a", "prod", "oidc"),
+        context("home", "tunnel", "oidc"),
+        context("staging", "staging", "oidc"),
+        context("administrator", "prod", "admin"),
+    ]);
+    let staging = json!({"name": "staging", "cluster": {"server": "https://staging"}});
+    first["clusters"].as_array_mut().unwrap().push(staging);
+    let before = [first, file(&[context("a", "prod", "oidc")])];
+
+    let text = COMMANDS.after_switch(&plan(&before, "a"), &read(&switch(&before, "a")));
+
+    for expected in [
+        &format!("kubectl gatepass setup {ISSUER} --from-kubelogin=home --replace\n"),
+        "--from-kubelogin=a --kubeconfig=",
+        "other servers, and still use kubelogin: staging",
+    ] {
+        assert!(text.contains(expected), "{text}");
+    }
+    assert!(!text.contains("administrator"), "{text}");
+}
+
+#[test]
+fn manual_steps_switch_every_context() {
+    let files = [file(&[
+        context("a", "prod", "oidc"),
+        context("b", "prod", "oidc"),
+    ])];
+
+    let steps = COMMANDS.manual_steps("a", &plan(&files, "a"), &Names::default(), &read(&files));
+
+    assert!(steps.contains("set-context a "), "{steps}");
+    assert!(steps.contains("set-context b "), "{steps}");
 }
