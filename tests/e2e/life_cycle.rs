@@ -68,7 +68,10 @@ fn install(installation: &Installation) {
         .replace("443:", "30443:");
     installation.follow(&service);
 
-    example("check --online").assert_output(&installation.check());
+    for page in ["docs/quick-start.md", "docs/migrating-from-kubelogin.md"] {
+        let check = installation.example(page, "check --online");
+        check.assert_output(&installation.check());
+    }
     installation.set_up_users();
 }
 
@@ -377,10 +380,7 @@ fn delete_the_secret(installation: &Installation) {
 fn follow_the_checklist(installation: &Installation) {
     let example = |text| installation.example("docs/production-checklist.md", text);
 
-    // `can-i` exits with 1 when its answer is no.
-    let can_i = example("auth can-i");
-    let answers = installation.try_run(&format!("set +e\n{}", can_i.command));
-    can_i.assert_output(&answers.stdout);
+    installation.follow(&example("auth can-i"));
     installation.follow(&example("label namespace"));
 
     let production = checklist_values("keyRotation:");

@@ -84,7 +84,8 @@ const users = {
   alice: { password: 'alice-pw', email: 'alice@example.test', groups: ['dev', 'ops'], name: 'Alice A' },
   bob: { password: 'bob-pw', email: 'bob@example.test', groups: ['dev'], name: 'Bob B' },
 };
-const isActiveUser = (sub) => users[sub] && !settings.disabled.includes(sub);
+const hasExpired = ({ expiresAt = Infinity }) => Date.now() / 1000 >= expiresAt;
+const isActiveUser = (sub) => users[sub] && !settings.disabled.includes(sub) && !hasExpired(users[sub]);
 
 // ---- storage -----------------------------------------------------------------------------------
 const store = new Map();

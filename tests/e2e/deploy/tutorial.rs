@@ -9,14 +9,18 @@ use harness::break_glass::participant::{KeyKind, Participant};
 use harness::break_glass::quorum::{YES, find_file, verification_words};
 use harness::client::machine::Machine;
 use harness::system::example::Example;
+use harness::system::markdown::code_blocks;
+use harness::system::process::until;
 use harness::system::terminal::{Input, Terminal};
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;
-use serde_json::json;
+use serde_json::{Map, Value, json};
 
 use super::manual::block_with;
 
 const QUICK_START: &str = "docs/quick-start.md";
+const MIGRATION: &str = "docs/migrating-from-kubelogin.md";
+const CHECKLIST: &str = "docs/production-checklist.md";
 const FOR_USERS: &str = "docs/for-users.md";
 const BREAK_GLASS: &str = "docs/break-glass.md";
 const REVOCATION: &str = "docs/revocation.md";
@@ -196,9 +200,75 @@ fn message_in(output: &str, kind: &str) -> String {
 }
 
 #[test]
+fn administrator_sees_another_users_groups() {
+    static DIRS: TestDirs = TestDirs::new("tutorial-who");
+    let prod = Prod::start(&DIRS);
+    let binding = "create clusterrolebinding ops --clusterrole=cluster-admin --group=ops";
+    (prod.world.cluster).admin_ok(&Vec::from_iter(binding.split(' ')));
+    let [alice, bob] = ["alice", "bob"].map(|user| prod.machine(user));
+    for machine in [&alice, &bob] {
+        prod.follow(machine, FOR_USERS, "gatepass setup");
+        run(machine, "kubectl get pods");
+    }
+
+    prod.follow(&alice, MIGRATION, "gatepass who");
+
+    let users = alice.gatepass(&["who", "-o", "json"]).expect_ok().json();
+    assert_eq!(users["sessions"][1]["user"], "bob");
+    assert_eq!(users["sessions"][1]["groups"], json!(["dev"]));
+    bob.gatepass(&["who", "-o", "wide"])
+        .expect_refused(&["permission to list revocations"]);
+}
+
+#[test]
+fn checklist_finds_each_group_that_can_reach_the_keys() {
+    static DIRS: TestDirs = TestDirs::new("tutorial-keys");
+    let prod = Prod::start(&DIRS);
+    let admin = prod.administrator("alice");
+    prod.follow(&admin, CHECKLIST, "auth can-i");
+    let test = Example::find(CHECKLIST, "auth can-i").command;
+
+    for (group, rule) in [
+        ("listers", "--verb=list --resource=secrets"),
+        ("deployers", "--verb=get,patch --resource=deployments.apps"),
+        ("debuggers", "--verb=get --resource=pods/exec"),
+        ("readers", "--verb=get --resource='*.*'"),
+    ] {
+        let grant = format!(
+            "kubectl create clusterrole {group} {rule}
+             kubectl create clusterrolebinding {group} --clusterrole={group} --group={group}"
+        );
+        run(&admin, &grant);
+
+        let test = test.replace("--as-group dev", &format!("--as-group {group}"));
+        until(&format!("the test finds the group {group}"), || {
+            run(&admin, &test).contains("Too much access: yes")
+        });
+    }
+}
+
+#[test]
+fn migration_guide_installs_as_the_quick_start_does() {
+    let quick_start = code_blocks(QUICK_START, "sh").join("\n");
+    for text in ["make image", "helm install", "check --online"] {
+        for command in block_with(MIGRATION, text).lines() {
+            assert!(quick_start.lines().any(|it| it == command), "{command}");
+        }
+    }
+
+    let [mut expected, shown] = [QUICK_START, MIGRATION].map(|page| {
+        let mut blocks = code_blocks(page, "yaml").into_iter();
+        let values = blocks.find(|block| block.contains("image:")).expect(page);
+        serde_saphyr::from_str::<Map<String, Value>>(&values).expect("YAML")
+    });
+    expected.remove("idp");
+    assert_eq!(shown, expected);
+}
+
+#[test]
 fn checklist_has_the_command_of_the_backup_page() {
-    let [checklist, backup] = ["docs/production-checklist.md", "docs/backup.md"]
-        .map(|page| block_with(page, "The backup is complete"));
+    let [checklist, backup] =
+        [CHECKLIST, "docs/backup.md"].map(|page| block_with(page, "The backup is complete"));
 
     assert_eq!(checklist, backup);
 }

@@ -198,6 +198,11 @@ fn documented_commands_answer_an_auditor() {
     );
 
     assert_eq!(answer(dir, ".sequence"), [""; 0]);
+
+    let sudo_only = log.lines().filter(|line| line.contains(r#""sudo":{"#));
+    fs::write(&log_file, Vec::from_iter(sudo_only).join("\n")).expect("the directory is writable");
+    assert_eq!(answer(dir, ".groups"), ["alice dev ops"]);
+
     // A duplicate of another record does not hide a loss.
     let lines: Vec<_> = log.lines().collect();
     let damaged = [&lines[1..], &lines[1..2]].concat().join("\n");

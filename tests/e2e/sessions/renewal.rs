@@ -3,6 +3,8 @@
 
 use harness::client::machine::{Context, Machine, groups};
 use harness::kubernetes::cluster::Cluster;
+use harness::system::clock::unix_time;
+use harness::system::example::Example;
 use harness::system::terminal::Terminal;
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;
@@ -53,6 +55,21 @@ fn silent_renewal_picks_up_group_changes() {
     );
     assert_eq!(world.idp.stats().refreshes(), 1);
     assert_eq!(world.issuer.issued_count(), 2);
+}
+
+#[test]
+fn access_ends_when_the_account_expires_at_the_provider() {
+    let (world, alice) = logged_in_hours_ago("expiry", 1);
+    let expiry = unix_time() - HOUR / 2;
+    world.idp.set_user("alice", &json!({"expiresAt": expiry}));
+    alice.gatepass(&["login"]).expect_ok();
+
+    advance_to_present(&world);
+
+    let example = Example::find("docs/revocation.md", "kubectl get pods");
+    alice.configure(|config| config["browserWithoutTerminal"] = false.into());
+    let refused = alice.run(alice.command("sh").args(["-c", &example.command]));
+    example.assert_output(&refused.expect_refused(&["a login is needed"]).stderr);
 }
 
 #[test]
