@@ -69,11 +69,42 @@ pub fn error_chain(error: &dyn Error) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
     use tokio::net::TcpListener;
     use tokio::time::timeout;
+    use tokio_rustls::TlsAcceptor;
 
     use super::*;
+    use crate::api_server::test_support::{acceptor_and_ca, hold_clock, pass, read_head};
+
+    #[tokio::test(start_paused = true)]
+    async fn signer_needs_no_new_connection_after_a_minute() {
+        let _clock_guard = hold_clock();
+        let (acceptor, ca) = acceptor_and_ca();
+        let mut tls = acceptor.config().as_ref().clone();
+        tls.alpn_protocols.clear();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("https://{}", listener.local_addr().unwrap());
+        tokio::spawn(async move {
+            let (tcp, _) = listener.accept().await.unwrap();
+            drop(listener);
+            let mut stream = TlsAcceptor::from(Arc::new(tls)).accept(tcp).await.unwrap();
+            for _ in 0..2 {
+                read_head(&mut stream).await;
+                let response = b"HTTP/1.1 204 No Content\r\n\r\n";
+                stream.write_all(response).await.unwrap();
+            }
+        });
+        let client = signer_client(Some(&ca)).unwrap();
+
+        client.get(&url).send().await.unwrap();
+        pass(0).await;
+        pass(60).await;
+
+        client.get(&url).send().await.unwrap();
+    }
 
     #[tokio::test]
     async fn closes_an_idle_connection_before_a_server_would() {

@@ -8,6 +8,7 @@ use aws_lc_rs::digest::{SHA256, digest};
 use data_encoding::{BASE64, HEXLOWER};
 use gatepass_client::auth::context::AuthContext;
 use gatepass_client::config::settings::{ConfigFile, Environment, Settings};
+use gatepass_client::config::trusted_issuers::TrustedIssuer;
 use gatepass_client::keys::SessionKey;
 use gatepass_client::os::paths::{Paths, create_private_dir};
 use gatepass_client::session::Session;
@@ -47,6 +48,25 @@ const ATTEMPTS: &str = r#"{
 }"#;
 const SESSION: &str = r#"{"version":1,"subject":"id-of-alice","key":"KEY","salt":[0,0,0,0,107,42,162,172,125,169,253,101,155,208,131,2,149,199,79,156,226,161,102,200,149,4,240,7,31,68,51,135],"loginToken":"login-token","loginTokenIat":1797956269,"loginTokenExp":1797956869,"scopes":["openid","offline_access","profile","groups"],"refreshToken":"refresh-token","tokenEndpoint":"https://idp.example.com/token"}"#;
 const CREDENTIAL: &str = r#"{"version":1,"certificate":"CERTIFICATE","key":"KEY","pass":null,"firstCertificate":null,"login":"aXmcr-DFupnOLIWp7jzEumB6zngB8DZAuUlQMXUBCY0","notAfter":1797956869,"obtained":1797956269,"renewAt":1797956750,"offset":0,"credentialId":"X509SHA256=c4e04bad20a3eda488581f0eb12b3a7d8e737e4de25bac905bc9d77eb0ec53fb","username":"alice","uid":"ovnvyrey4cxc5fdnrczljh3lbq","groups":["dev"],"session":"ovnvyrey4cxc5fdnrczljh3lbq-x2qg6z2stp4bfjpe5meugrhvia","sessionEnd":"2026-12-23T04:17:48Z","clusters":[]}"#;
+
+#[test]
+fn reads_the_tenant_of_a_session_and_of_a_trusted_issuer() {
+    const TENANT: &str = r#""tenant":{"hd":"example.com","organization":"org_1"},"scopes""#;
+    let (_, key) = SessionKey::generate().unwrap();
+    let session = SESSION.replace("KEY", &BASE64.encode(&key));
+    let session = session.replace(r#""scopes""#, TENANT);
+    let issuers = TRUSTED_ISSUERS.replace(r#""scopes""#, TENANT);
+
+    let session = Session::read(session.as_bytes(), LOGIN_TIME).unwrap();
+    let mut issuers: Value = serde_json::from_str(&issuers).unwrap();
+    let issuer: TrustedIssuer = serde_json::from_value(issuers["issuers"][0].take()).unwrap();
+
+    assert_eq!(
+        session.tenant.to_string(),
+        "hd=example.com&organization=org_1"
+    );
+    assert_eq!(issuer.identity_provider.tenant, session.tenant);
+}
 
 #[test]
 fn reads_files_from_first_release() {

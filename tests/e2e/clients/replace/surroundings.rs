@@ -3,7 +3,9 @@
 use std::fs;
 
 use harness::client::machine::Machine;
+use harness::net::http::{Http, free_port};
 use harness::net::proxy::Proxy;
+use harness::system::process::{ManagedProcess, StopSignal, until};
 use harness::system::terminal::Terminal;
 use harness::world::World;
 use serde_json::json;
@@ -57,6 +59,29 @@ fn printed_command_switches_another_context_for_the_same_server() {
 
     alice.run_printed(&messages, "--replace");
     assert_contains(&alice.view("staging"), "get-credential");
+}
+
+#[test]
+fn compares_through_a_server_with_a_path() {
+    let world = World::behind_gateway(&DIRS, "path");
+    let alice = User::new(&world, &world.cluster, &[READERS]);
+    let identity = world.cluster.issue_certificate("alice", &[READERS]);
+    let port = free_port();
+    let mut proxy = alice.machine.command("kubectl");
+    proxy
+        .args(["proxy", "--api-prefix=/prod/", &format!("--port={port}")])
+        .env("KUBECONFIG", world.cluster.kubeconfig_for(&identity));
+    let log = world.dir.join("proxy.log");
+    let _proxy = ManagedProcess::spawn("proxy", &proxy, &log, None, StopSignal::Kill);
+    let server = format!("http://127.0.0.1:{port}/prod");
+    until("the proxy listens", || {
+        Http::plain().responds_ok(&format!("{server}/version"))
+    });
+    alice.edit_kubeconfig(|config| config["clusters"][0]["cluster"] = json!({"server": server}));
+
+    let messages = alice.replace().expect_ok().stderr;
+
+    assert_contains(&messages, "both reach the same cluster");
 }
 
 #[test]
