@@ -142,7 +142,10 @@ fn merge(replicas: impl Iterator<Item = Activity>) -> Activity {
         for mut entry in activity.sessions {
             let key = (entry.user.clone(), entry.session.clone());
             if let Some(duplicate) = sessions.remove(&key) {
-                entry.last_seen = entry.last_seen.max(duplicate.last_seen);
+                if duplicate.last_seen > entry.last_seen {
+                    entry.last_seen = duplicate.last_seen;
+                    entry.groups = duplicate.groups;
+                }
                 entry
                     .from
                     .retain(|address| !duplicate.from.contains(address));

@@ -43,7 +43,7 @@ pub fn client(ca_bundle: Option<&str>) -> Result<reqwest::Client, ClientError> {
 }
 
 /// Like [`client`], but keeps an idle connection, so that certificates are still signed while DNS
-/// fails. The server may close that connection just as it is reused, so the caller must retry.
+/// fails. That connection may have died when it is reused, so the caller must retry.
 pub fn signer_client(ca_bundle: Option<&str>) -> Result<reqwest::Client, ClientError> {
     let builder = client_builder().pool_idle_timeout(SIGNER_IDLE_TIMEOUT);
     build(builder, ca_bundle)

@@ -38,7 +38,7 @@ pub struct SetupArgs {
     /// the kubeconfig
     #[arg(long, value_name = "NAME")]
     pub cluster: Option<String>,
-    /// Default namespace of the new context, for users who work in only one
+    /// Default namespace of the cluster's context, for users who work in only one
     #[arg(
         short,
         long,

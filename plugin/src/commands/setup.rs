@@ -53,11 +53,8 @@ pub async fn setup(
             Progress::NotSwitched => {
                 return replace::replace(command, context, ctx, env, out).await;
             }
-            Progress::Switched => {}
-            Progress::Complete => {
-                ctx.say(&replace::nothing_changed(context));
-                return Ok(());
-            }
+            Progress::Complete => return replace::repeat(command, context, ctx, env).await,
+            Progress::NotTrusted => {}
         }
     }
 
@@ -150,6 +147,11 @@ fn show_replaced_settings(ctx: &AuthContext<'_>, applied: &Applied) {
             let old = Escaped(old.to_string());
             ctx.say(&format!("this replaces `{key}: {old}` in the user entry"));
         }
+    }
+
+    if let Some(old) = &applied.replaced_namespace {
+        let old = Escaped(old);
+        ctx.say(&format!("this replaces the context's namespace, {old}"));
     }
 }
 

@@ -177,6 +177,7 @@ fn build_row(
     };
     let unknown = |error: StoreError| unusable(format!("unknown: {error}; next: {}", error.hint()));
     let session = match stored_session(store, &session_entry, now) {
+        Ok((Some(session), _)) if session.tenant != idp.tenant => SessionRow::default(),
         Ok((Some(session), stored_in)) => SessionRow {
             stored_in,
             ..session_row(&session, cached.as_ref(), trusted, &attempts, now)

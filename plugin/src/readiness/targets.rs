@@ -42,7 +42,11 @@ pub struct KitTarget<'a> {
     pub route: Result<ProbedRoute, Obstacle>,
     /// Whether a drill fails if this route does.
     pub is_required: bool,
+    was_abandoned: bool,
 }
+
+/// Receives the index of each target that responds, until all probes have ended.
+pub struct ResumedProbes(mpsc::Receiver<usize>);
 
 impl<'a> KitTargets<'a> {
     /// Probes all routes in parallel.
@@ -71,16 +75,17 @@ impl<'a> KitTargets<'a> {
             None => selection.contexts.iter().map(Candidate::from).collect(),
         };
         let probe = async |candidate: &Candidate<'a>| {
-            let route = tokio::select! {
+            let (route, was_abandoned) = tokio::select! {
                 biased;
-                route = candidate.probe(kit, kit_arg) => route,
-                Some(limit) = limit_reached() => candidate.unanswered(limit),
+                route = candidate.probe(kit, kit_arg) => (route, false),
+                Some(limit) = limit_reached() => (candidate.unanswered(limit), true),
             };
             let target = KitTarget {
                 name: candidate.name,
                 context: candidate.context,
                 route,
                 is_required: kit.payload().fleet,
+                was_abandoned,
             };
             if target.accepts() {
                 has_ready_route.send_replace(true);
@@ -107,15 +112,17 @@ impl<'a> KitTargets<'a> {
         Self { kit, kit_arg, all }
     }
 
-    /// Probes the silent routes again while `work` runs. Those that respond no longer count as
-    /// silent, so later requests wait for them.
-    pub fn keep_probing_during<T>(&mut self, work: impl FnOnce() -> T) -> T {
-        let routes = self.all.iter_mut().flat_map(|target| &mut target.route);
-        let mut silent: Vec<_> = routes.filter(|route| route.is_silent).collect();
-        let endpoints = silent.iter().map(|route| route.endpoint.clone());
-        let endpoints: Vec<_> = endpoints.enumerate().collect();
+    /// Probes the routes that [`Self::probe_within`] has not waited for, in the background.
+    pub fn resume_probes(&self) -> ResumedProbes {
+        let abandoned = |(index, target): (usize, &KitTarget<'_>)| {
+            let route = target.route.as_ref().ok()?;
+            target
+                .was_abandoned
+                .then(|| (index, route.endpoint.clone()))
+        };
+        let endpoints: Vec<_> = self.all.iter().enumerate().filter_map(abandoned).collect();
 
-        let (sender, responded) = mpsc::channel();
+        let (sender, responses) = mpsc::channel();
         thread::spawn(move || {
             block_on(for_each_cluster(&endpoints, async |(index, endpoint)| {
                 if probe::probe(endpoint, PROBE_TIMEOUT).await.is_ok() {
@@ -123,12 +130,16 @@ impl<'a> KitTargets<'a> {
                 }
             }))
         });
+        ResumedProbes(responses)
+    }
 
-        let result = work();
-        for index in responded.try_iter() {
-            silent[index].is_silent = false;
+    /// Routes that have responded no longer count as silent, so later requests wait for them.
+    pub fn await_probes(&mut self, probes: ResumedProbes) {
+        for index in probes.0 {
+            if let Ok(route) = &mut self.all[index].route {
+                route.is_silent = false;
+            }
         }
-        result
     }
 
     /// The issuers that a fleet's certificate lists. They include those that failed their probe,

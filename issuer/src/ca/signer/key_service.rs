@@ -2,10 +2,11 @@
 
 use std::fmt::Debug;
 use std::path::Path;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, Either, select_ok};
 use gatepass_algorithm::{KeyAlgorithm, is_signed_by};
 use gatepass_core::encoding::escape::sanitize;
 use gatepass_core::refusal::Refusal;
@@ -14,7 +15,7 @@ use gatepass_http::CONNECT_TIMEOUT;
 use gatepass_text::Reader;
 use gatepass_transport::https::error_chain;
 use rcgen::ExtendedKeyUsagePurpose::ClientAuth;
-use reqwest::{RequestBuilder, StatusCode};
+use reqwest::{RequestBuilder, Response, StatusCode};
 use tokio::runtime::Handle;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
@@ -216,20 +217,35 @@ pub(super) enum RequestError {
 pub(super) async fn response_body(
     request: RequestBuilder,
 ) -> Result<Zeroizing<String>, RequestError> {
-    // The server may have closed an idle connection just as the request was sent on it.
-    let was_cut = |error: &reqwest::Error| !error.is_connect() && !error.is_timeout();
-    let second_attempt = request.try_clone();
-    let response = match (request.send().await, second_attempt) {
-        (Err(error), Some(request)) if was_cut(&error) => request.send().await?,
-        (response, _) => response?,
-    };
-
+    let response = send(request).await?;
     match (response.status(), response.text().await?) {
         (status, text) if status.is_success() => Ok(text.into()),
         (status, text) => Err(RequestError::Status(
             status,
             sanitize(text.trim(), 300).into_owned(),
         )),
+    }
+}
+
+/// Sends a request a second time if its connection, which may have been idle, seems to be dead.
+async fn send(request: RequestBuilder) -> reqwest::Result<Response> {
+    /// After a failover, the old server's connections neither respond nor close.
+    const SILENCE_LIMIT: Duration = Duration::from_secs(3);
+
+    let Some(second) = request.try_clone() else {
+        return request.send().await;
+    };
+
+    let mut first = pin!(request.send());
+    match timeout(SILENCE_LIMIT, &mut first).await {
+        Ok(Err(error)) if !error.is_connect() => second.send().await,
+        Ok(result) => result,
+        // The first attempt may only be waiting for a slow name server.
+        Err(_) => Ok(
+            select_ok([Either::Left(first), Either::Right(pin!(second.send()))])
+                .await?
+                .0,
+        ),
     }
 }
 
@@ -252,34 +268,51 @@ pub(super) fn json_string(response: &str, pointer: &str) -> Result<String, BoxEr
 
 #[cfg(test)]
 mod tests {
+    use gatepass_transport::api_server::test_support::read_head;
     use gatepass_transport::https;
-    use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+    use tokio::io::AsyncWriteExt as _;
     use tokio::net::TcpListener;
 
     use super::*;
 
-    #[tokio::test]
-    async fn repeats_a_request_once_if_its_connection_is_closed() {
+    const RESPONSE: &[u8] = b"HTTP/1.1 204 No Content\r\n\r\n";
+
+    enum Fate {
+        Closed,
+        Silent,
+        Answered,
+    }
+
+    /// Whether a request succeeds at a server whose connections meet these fates, in turn.
+    async fn succeeds(fates: &'static [Fate]) -> bool {
         let _ = gatepass_http::tls::provider().install_default();
-        for (closed_connections, succeeds) in [(1, true), (2, false)] {
-            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-            let url = format!("http://{}", listener.local_addr().unwrap());
-            tokio::spawn(async move {
-                for connection in 0.. {
-                    let (mut stream, _) = listener.accept().await.unwrap();
-                    let mut lines = BufReader::new(&mut stream).lines();
-                    while !lines.next_line().await.unwrap().unwrap().is_empty() {}
-                    if connection >= closed_connections {
-                        let response = b"HTTP/1.1 204 No Content\r\n\r\n";
-                        stream.write_all(response).await.unwrap();
-                    }
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let server = tokio::spawn(async move {
+            let mut open_streams = Vec::new();
+            for fate in fates {
+                let (mut stream, _) = listener.accept().await.unwrap();
+                read_head(&mut stream).await;
+                match fate {
+                    Fate::Closed => continue,
+                    Fate::Silent => {}
+                    Fate::Answered => stream.write_all(RESPONSE).await.unwrap(),
                 }
-            });
-            let client = https::client_builder().no_proxy().https_only(false);
+                open_streams.push(stream);
+            }
+            open_streams
+        });
+        let client = https::client_builder().no_proxy().https_only(false);
 
-            let response = response_body(client.build().unwrap().get(url)).await;
+        let response = response_body(client.build().unwrap().get(url)).await;
+        server.abort();
+        response.is_ok()
+    }
 
-            assert_eq!(response.is_ok(), succeeds);
-        }
+    #[tokio::test]
+    async fn repeats_a_request_once_if_its_connection_is_dead() {
+        assert!(succeeds(&[Fate::Closed, Fate::Answered]).await);
+        assert!(succeeds(&[Fate::Silent, Fate::Answered]).await);
+        assert!(!succeeds(&[Fate::Closed, Fate::Closed, Fate::Answered]).await);
     }
 }

@@ -152,6 +152,7 @@ impl Batch {
         let is_unrecorded = |issuer: &TrustedIssuer| {
             self.issuers.contains_key(&issuer.url)
                 && issuer.identity_provider.shares_session_with(idp)
+                && issuer.identity_provider.tenant == session.tenant
                 && !issuer.logins.contains(&login)
         };
         if self.issuers.values().any(is_unrecorded) {

@@ -85,6 +85,8 @@ async fn request_and_save<T>(
     }
 
     loop {
+        // A concurrent login may have replaced the session during a refresh or a request.
+        check_suitable(ctx, &session)?;
         if let Some(refusal) = session.refusal() {
             return Err(login_needed(ctx, &session, refusal.into()));
         }

@@ -81,8 +81,8 @@ pub(super) fn open(
         issuers,
         offset,
     };
-    let grant =
-        targets.keep_probing_during(|| run_ceremony(&kit, &proposal, &args.ceremony, ctx, out))?;
+    let probes = targets.resume_probes();
+    let grant = run_ceremony(&kit, &proposal, &args.ceremony, ctx, out)?;
 
     let certificate = grant
         .certificate
@@ -112,6 +112,7 @@ pub(super) fn open(
         }
     ));
     close_replaced(previous_sessions, ctx);
+    targets.await_probes(probes);
 
     let evidence = Evidence {
         event: Event::from(&grant),

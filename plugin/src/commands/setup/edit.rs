@@ -7,7 +7,7 @@ use gatepass_client::config::trusted_issuers::TrustedIssuer;
 use serde_json::Value;
 
 use super::entries::{Names, context_entry, entries};
-use super::kubeconfig::Kubeconfig;
+use super::kubeconfig::{Kubeconfig, namespace};
 use super::{SetupError, profile};
 use crate::cli::SetupArgs;
 use crate::kubernetes::kubeconfig::User;
@@ -27,6 +27,8 @@ pub(super) struct Applied {
     pub(super) entries: Value,
     /// The settings of the user entry before the edit, or null.
     pub(super) old_user: Value,
+    /// The namespace of an existing context, if `--namespace` changes it.
+    pub(super) replaced_namespace: Option<String>,
     /// Why kubectl would not run the plugin, even after the edit.
     pub(super) warning: Option<String>,
 }
@@ -46,6 +48,10 @@ impl Edit<'_> {
         let mut entries = entries(&names, server, pins, discovery, program, &old_user);
         add_contexts(command, kubeconfig, &names, &mut entries)?;
 
+        let old_namespace = kubeconfig.context(&names.context).ok().map(namespace);
+        let is_replaced = |old: &&str| command.namespace.as_ref().is_some_and(|new| new != old);
+        let replaced_namespace = old_namespace.filter(is_replaced).map(str::to_owned);
+
         kubeconfig.merge(&entries);
         profile::copy_to_arguments(kubeconfig, &[pins.url.as_str()].into());
 
@@ -55,6 +61,7 @@ impl Edit<'_> {
             context: names.context,
             entries,
             old_user,
+            replaced_namespace,
         })
     }
 

@@ -219,36 +219,30 @@ impl Kubeconfig {
             let has_own_user = self
                 .user(user)
                 .is_some_and(|user| is_user_entry_for_issuer(user, issuer));
-            let entry = self.cluster(cluster).unwrap_or_default();
-            let has_same_server = entry["server"] == server["server"];
             let is_own = if cluster == name {
                 has_own_user || self.has_replaceable_user(settings, issuer)
             } else {
-                // Unless `--replace` wrote it, an entry with another server is a second route to
-                // the cluster, such as a tunnel or the one for break-glass.
-                let is_main_route = has_same_server || cluster.ends_with(SUFFIX);
+                // An entry with another server is a second route to the cluster, such as a tunnel
+                // or the one for break-glass, unless the user is repairing a replaced context.
+                let entry = self.cluster(cluster).ok()?;
+                let is_repair = source == Some(context) && cluster.ends_with(SUFFIX);
+                let is_main_route = is_repair || entry["server"] == server["server"];
                 has_own_user && has_issuer(&entry, issuer) && is_main_route
             };
-            is_own.then_some((
-                context,
-                cluster,
-                has_own_user.then_some(user),
-                has_same_server,
-            ))
+            is_own.then_some((context, cluster, has_own_user.then_some(user)))
         });
 
         let source_settings = source.and_then(|source| self.context(source).ok());
-        let best = own_contexts.min_by_key(|&(context, cluster, _, has_same_server)| {
+        let best = own_contexts.min_by_key(|&(context, cluster, _)| {
             (
                 source != Some(context),
                 source_settings.is_none_or(|source| source["cluster"] != cluster),
                 context != name,
                 cluster != name,
-                !has_same_server,
                 Some(context) != self.current_context(),
             )
         });
-        let (context, cluster, user, _) = best.unwrap_or((&name, &name, None, true));
+        let (context, cluster, user) = best.unwrap_or((&name, &name, None));
         Names {
             context: context.into(),
             cluster: cluster.into(),

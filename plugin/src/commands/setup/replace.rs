@@ -18,7 +18,7 @@ use gatepass_client::os::platform::Signals;
 use gatepass_client::os::runtime::RuntimeError;
 use gatepass_client::text::document::expand_tilde;
 use gatepass_terminal::Screen;
-pub(super) use report::nothing_changed;
+use serde_json::json;
 use switch::{OldContexts, Switch};
 use verify::Verification;
 
@@ -35,9 +35,9 @@ use crate::scoped::program::unless_interrupted;
 /// How much of the command's work has been done before.
 pub(super) enum Progress {
     NotSwitched,
-    /// The context uses the issuer, but this machine does not trust it yet, or `--use` has to
-    /// select the context. A kubeconfig that was copied from another machine is in this state.
-    Switched,
+    /// The context uses the issuer, but this machine does not trust it. A kubeconfig that was copied
+    /// from another machine is in this state, and needs an ordinary `setup`.
+    NotTrusted,
     Complete,
 }
 
@@ -61,12 +61,33 @@ pub(super) fn progress(
         return Ok(Progress::NotSwitched);
     }
 
-    let is_trusted = ctx.trusted_issuers().find(ctx.issuer)?.is_some();
-    let must_select = command.switch && kubeconfig.current_context() != Some(context);
-    if is_trusted && !must_select {
-        return Ok(Progress::Complete);
+    match ctx.trusted_issuers().find(ctx.issuer)? {
+        Some(_) => Ok(Progress::Complete),
+        None => Ok(Progress::NotTrusted),
     }
-    Ok(Progress::Switched)
+}
+
+/// Does what `--use` asks for a context that was switched before, and changes nothing else.
+pub(super) async fn repeat(
+    command: &SetupArgs,
+    context: &str,
+    ctx: &AuthContext<'_>,
+    env: &Environment,
+) -> Result<(), Error> {
+    let select = || {
+        let mut kubeconfig = Kubeconfig::read(command.kubeconfig.as_deref(), env)?;
+        if command.switch && !command.dry_run && kubeconfig.current_context() != Some(context) {
+            kubeconfig.merge(&json!({"current-context": context}));
+        }
+        Ok::<_, SetupError>(kubeconfig.into_changed_files())
+    };
+
+    let files = prepare_all(&select()?)?;
+    let is_selected = !files.is_empty();
+    commit(files, ctx.ui, select).await?;
+
+    ctx.say(&report::already_switched(context, is_selected));
+    Ok(())
 }
 
 /// Switches `context`, and the other contexts with the same cluster and user entries.

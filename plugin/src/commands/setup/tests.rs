@@ -138,6 +138,14 @@ async fn namespace_is_set_on_request_and_otherwise_kept() {
         let config = machine.read("config");
         assert_eq!(config["contexts"][0]["context"]["namespace"], expected);
     }
+    let output = machine.home.ui.output();
+    assert_eq!(
+        output
+            .matches("replaces the context's namespace, shop")
+            .count(),
+        1,
+        "{output}"
+    );
 }
 
 #[tokio::test]

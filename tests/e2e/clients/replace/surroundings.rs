@@ -25,8 +25,15 @@ fn use_selects_the_named_context() {
 
         assert_eq!(alice.config(&["current-context"]).trim(), context);
     }
-    let contexts = alice.config(&["get-contexts", "--output=name"]);
-    assert_eq!(contexts, "billing\nprod\nstaging\n");
+
+    alice.config(&[
+        "set-cluster",
+        "api-gatepass",
+        "--server=https://tunnel.invalid",
+    ]);
+    let mut command = alice.setup_command(&["--from-kubelogin=prod", "--use"]);
+    alice.machine.run(&mut command).expect_ok();
+    assert_contains(&alice.view("prod"), "https://tunnel.invalid");
 }
 
 #[test]

@@ -15,7 +15,10 @@ pub(super) fn would_replace_other_account(
 ) -> Result<bool, Error> {
     let old = ctx.session().ok().flatten();
     let issuers = ctx.issuers_sharing_session()?;
-    Ok(old.is_some_and(|old| old.subject != new.subject) && issuers.len() > 1)
+
+    // Another tenant is expected to have another account, and its issuers refuse the new session.
+    let is_other_account = |old: Session| old.tenant == new.tenant && old.subject != new.subject;
+    Ok(old.is_some_and(is_other_account) && issuers.len() > 1)
 }
 
 /// Finds another profile whose session is for the same account, so that the user can be warned.

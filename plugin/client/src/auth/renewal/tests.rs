@@ -152,6 +152,23 @@ async fn huge_clock_offset_does_not_panic() {
 }
 
 #[tokio::test]
+async fn does_not_adopt_a_concurrent_login_for_another_tenant() {
+    let home = FakeHome::new(UNREACHABLE_URL, false);
+    let ctx = home.trusted(|_| {});
+    ctx.save_session(&session(0), "session");
+    let mut other = session(0);
+    other.tenant = serde_json::from_value(json!({"organization": "other"})).unwrap();
+
+    let outcome = with_session(&ctx, async |sent| {
+        assert!(sent.tenant.is_empty(), "the other session was sent");
+        ctx.save_session(&other, "session");
+        Ok(())
+    });
+
+    assert!(matches!(outcome.await, Err(Error::LoginRequired { .. })));
+}
+
+#[tokio::test]
 async fn discards_credential_if_session_changed() {
     let home = FakeHome::new(UNREACHABLE_URL, false);
     let ctx = home.trusted(|_| {});

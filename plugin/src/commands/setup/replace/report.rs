@@ -15,9 +15,14 @@ use crate::commands::setup::kubeconfig::{Kubeconfig, List};
 use crate::commands::setup::yaml_file::YamlFile;
 use crate::output::format_table;
 
-pub(in crate::commands::setup) fn nothing_changed(context: &str) -> String {
+pub(super) fn already_switched(context: &str, is_selected: bool) -> String {
+    let change = if is_selected {
+        "it is now the current context"
+    } else {
+        "nothing was changed"
+    };
     format!(
-        "the context {} already uses Gatepass with this issuer; nothing was changed\
+        "the context {} already uses Gatepass with this issuer; {change}\
          \n  to update the trust and the entry, as after a change of the issuer's CA or identity \
          provider, repeat the command without --replace",
         Escaped(context)
