@@ -93,6 +93,7 @@ fn command_for_a_fleet_records_a_session_only_for_its_own_tenant() {
     log_in(&alice, &other).expect_ok();
     alice.gatepass(&["logout", "--all"]).expect_ok();
     log_in(&alice, &world.issuer).expect_ok();
+    alice.forget_credential();
     alice.configure(|config| config["browserWithoutTerminal"] = false.into());
 
     let mut revocations = alice.command("kubectl-gatepass");
