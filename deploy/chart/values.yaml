@@ -137,7 +137,7 @@ breakGlassService:
 # The number of issuer pods.
 replicas: 2
 # The issuer container's resources. There is no CPU limit, because it would throttle the issuer even on an idle node. With this memory
-# limit, a replica survives 4000 busy watches whose clients stop reading at once: see docs/performance.md#a-vpn-drop.
+# limit, a replica survives 4000 busy watches whose clients stop reading at once: see docs/performance.md#memory-under-overload.
 resources:
   requests: {cpu: 50m, memory: 64Mi}
   limits: {memory: 1Gi}
