@@ -241,11 +241,11 @@ async fn send(request: RequestBuilder) -> reqwest::Result<Response> {
         Ok(Err(error)) if !error.is_connect() => second.send().await,
         Ok(result) => result,
         // The first attempt may only be waiting for a slow name server.
-        Err(_) => Ok(
-            select_ok([Either::Left(first), Either::Right(pin!(second.send()))])
-                .await?
-                .0,
-        ),
+        Err(_) => {
+            let second = pin!(second.send());
+            let (response, _) = select_ok([Either::Left(first), Either::Right(second)]).await?;
+            Ok(response)
+        }
     }
 }
 

@@ -134,7 +134,8 @@ fn needs_refresh(ctx: &TrustedContext<'_>, session: &Session) -> bool {
     session.needs_refresh(ctx.issuer_time(), max_age)
 }
 
-/// Requires a login unless the session has the key, the tenant and the OAuth scopes that this cluster needs.
+/// Requires a login unless the session has the key, the tenant and the OAuth scopes that this
+/// cluster needs.
 fn check_suitable(ctx: &TrustedContext<'_>, session: &Session) -> Result<(), Error> {
     if session.key()?.agent_fingerprint() != ctx.settings.file.session_key {
         let reason = "`sessionKey` in the configuration file has changed since the last login";

@@ -49,11 +49,9 @@ pub(super) fn progress(
 ) -> Result<Progress, Error> {
     let kubeconfig = Kubeconfig::read(command.kubeconfig.as_deref(), env)?;
     if kubeconfig.context(context).is_err() {
-        return Err(ReplaceError::NoContext {
-            name: context.into(),
-            candidates: kubelogin::context_names(&kubeconfig),
-        }
-        .into());
+        let name = context.into();
+        let candidates = kubelogin::context_names(&kubeconfig);
+        return Err(ReplaceError::NoContext { name, candidates }.into());
     }
 
     let old = OldContexts::find(&kubeconfig, context)?;
