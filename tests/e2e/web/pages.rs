@@ -47,11 +47,13 @@ fn log_in(world: &World, account: &str, username: &str, group: &str) -> Tab {
 fn administrator_blocks_a_user_with_a_long_name() {
     let world = start("block");
     let page = format!("{}/v1/people", world.issuer.url);
-    let alexandra = log_in(&world, "alexandra", LONG_NAME, "dev");
+    let group = "CN=Developers,OU=Engineering,OU=Groups,DC=emea,DC=example,DC=com";
+    let alexandra = log_in(&world, "alexandra", LONG_NAME, group);
     alexandra.wait_for_text("Access denied");
     let carol = log_in(&world, "carol", "carol@example.com", "pages-security");
 
     carol.wait_for_text(LONG_NAME);
+    carol.wait_for_text(group);
     carol.check_accessibility("sessions");
     carol
         .press(&format!("Revoke and block {LONG_NAME}"))

@@ -89,6 +89,7 @@ mod tests {
         assert!(!html.contains("<i>"), "{html}");
         for expected in [
             "Revoke &lt;i&gt;",
+            "groups: &lt;i&gt;",
             "--credential-id &lt;i&gt;",
             r#""row">&lt;i&gt;"#,
         ] {
