@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use crate::idp::{CLIENT_ID, Provider};
 use crate::kubernetes::cluster::{Cluster, cluster_entry};
-use crate::net::addresses::{ENTRA_HOST, host_address, node_address};
+use crate::net::addresses::{API_SERVER_HOST, ENTRA_HOST, host_address, node_address};
 use crate::net::http::{Http, HttpResponse, free_port};
 use crate::net::ingress::{Ingress, IngressConfig, Mode};
 use crate::net::line::Line;
@@ -390,7 +390,11 @@ impl ServeProcess {
             .env(PROXY.0, PROXY.1)
             .env(
                 "NO_PROXY",
-                format!("{},{},{ENTRA_HOST}", node_address(), host_address()),
+                format!(
+                    "{},{},{ENTRA_HOST},{API_SERVER_HOST}",
+                    node_address(),
+                    host_address()
+                ),
             )
             .envs(variables.iter().map(|(name, value)| (name, value)));
         let log = path_stem.with_extension("log");
