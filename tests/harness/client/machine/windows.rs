@@ -1,6 +1,10 @@
 //! Runs the Windows builds of kubectl and the plugin under Wine.
 
 use std::fs;
+use std::io::Read as _;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::sync::OnceLock;
 
 use super::Machine;
 use super::desktop::{quote, quote_path, write_script};
@@ -11,6 +15,8 @@ impl Machine {
     /// Manager and the default browser.
     pub fn switch_to_windows(&self) {
         let build_dir = root().join("target/windows");
+        keep_wine_running(&build_dir.join("wine"));
+
         let plugin_dir = build_dir.join("cargo/x86_64-pc-windows-gnu/debug");
         for (name, program) in [
             ("kubectl", build_dir.join("kubectl.exe")),
@@ -52,4 +58,27 @@ impl Machine {
                 .remove("browserCommand");
         });
     }
+}
+
+/// The first program under Wine starts its services, which inherit that program's terminal and keep
+/// it open while any other program runs. So the first one is a shell without a terminal. It exits
+/// when this process does, because its input then ends.
+fn keep_wine_running(prefix: &Path) {
+    static SHELL: OnceLock<Child> = OnceLock::new();
+
+    SHELL.get_or_init(|| {
+        let mut shell = Command::new("wine")
+            .arg("cmd")
+            .env("WINEPREFIX", prefix)
+            .env("WINEDEBUG", "-all")
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::null())
+            .spawn()
+            .expect("Wine is installed");
+
+        let output = shell.stdout.as_mut().expect("a pipe");
+        output.read_exact(&mut [0]).expect("the shell prompts");
+        shell
+    });
 }
