@@ -30,7 +30,7 @@ pub struct Batch {
     file: TrustedIssuersFile,
     /// The clusters' trusted issuers, by URL.
     issuers: HashMap<String, TrustedIssuer>,
-    /// By profile, identity provider and client ID.
+    /// By profile, identity provider, client ID and tenant.
     sessions: RefCell<HashMap<[String; 4], Rc<OnceCell<SharedSession>>>>,
     /// The session lifetimes that issuers granted, by issuer URL. Contains only values that exceed
     /// the one in the trusted issuers file.
