@@ -23,7 +23,8 @@ jobs:
         !target/e2e
         !target/test-logs
     steps:
-    # GitHub promises 14 GB, and a job can need more: see tests/README.md. This frees about 14 GB.
+    # GitHub promises 14 GB. The container, packages, crates and debug builds take up to 10 GB in each job, and the job's own part an
+    # estimated 3 to 12 GB more. This frees about 14 GB.
     - name: Delete the runner's Android and Haskell toolchains
       if: runner.environment == 'github-hosted'
       run: find /unused -mindepth 2 -delete

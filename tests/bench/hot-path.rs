@@ -2,7 +2,10 @@
 //! same identity provider. `PLUGINS=program:program` adds other builds of the plugin.
 //!
 //! The processes are started alternately, so machine noise affects all of them equally. Only the
-//! ratios are meaningful.
+//! ratios are meaningful. Copy all builds just before you compare them, because a file that was
+//! just written can start a millisecond sooner.
+//!
+//! It also counts each program's D-Bus calls, of which a cached credential needs none.
 
 use std::path::Path;
 use std::process::{Command, ExitCode, Stdio};

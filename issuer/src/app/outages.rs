@@ -3,6 +3,10 @@
 //!
 //! Only the replica's own observations count. A client could report an outage to keep the shell of
 //! a disabled account.
+//!
+//! Once a stream's certificate has expired without a renewal, the replica probes the provider's
+//! token endpoint. No response, or a status from 500 to 599, restarts the stream's grace period.
+//! Until that endpoint has responded to the replica once, the discovery document decides instead.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -1,4 +1,24 @@
 //! The `serve` command: starts the listeners and background tasks, and shuts them down.
+//!
+//! The main runtime runs the issuer's API and web pages, health checks, webhooks and the background
+//! tasks. A gateway's connections run on [`gatepass_transport::workers`]. Slow work, such as
+//! reading the configuration and encrypting recordings, runs on blocking threads. The log and the
+//! audit log each have a thread, so that a slow reader blocks no other.
+//!
+//! The background tasks:
+//!
+//! - watch the revocations, delete expired ones, and list them while the cluster is slow
+//! - close open requests that have lost access, or that stall while memory is short
+//! - close the gateway if its impersonation headers do not reach the API server
+//! - write the status of revocations, and store which account has which name
+//! - keep streams open while an outage prevents renewals
+//! - delete old `sudo` requests
+//! - activate a changed configuration
+//! - follow the keys' Secret, rotate the keys and publish the CAs
+//! - sign pod certificates
+//! - send notifications
+//!
+//! If any of these tasks except the last one ends, the replica shuts down with an error.
 
 use std::fs::OpenOptions;
 use std::future::pending;

@@ -59,6 +59,9 @@ pub(super) async fn log_out(
 /// `POST /v1/backchannel-logout`: an identity provider reports that a user has logged out (OpenID
 /// Connect Back-Channel Logout 1.0, section 2.5 and following). The logout token's signature
 /// authenticates the request.
+///
+/// Some logouts of a large burst on one HTTP/2 connection get a 503. Their sessions last until the
+/// next refresh.
 pub(super) async fn log_out_subject(State(app): State<Arc<App>>, request: Request) -> Response {
     let context =
         match RequestContext::read(&app, request, "application/x-www-form-urlencoded").await {
@@ -115,6 +118,9 @@ async fn verify_logout_token(
 
 /// Writes a logout's revocation and its audit record. Both continue if the client disconnects,
 /// because clients give up sooner than a write does while etcd hangs.
+///
+/// That holds for up to 256 logouts at once. A further one ends without a record if its client
+/// disconnects.
 pub(super) async fn complete(
     app: &Arc<App>,
     context: &RequestContext,

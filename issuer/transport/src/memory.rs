@@ -3,6 +3,14 @@
 //! A client that stops reading holds buffers in the issuer and in the kernel. A budget of bytes
 //! would miss the kernel's share, and a limit on the number of such clients would close them while
 //! memory is plentiful. So the replica reads its cgroup, as Envoy's overload manager does.
+//!
+//! Shedding starts only after a second, and closes about a thousand requests each second. A fast
+//! flood, a burst of events for many thousands of stalled watches, or thousands of slow readers can
+//! therefore still exceed the limit. A client that reads less than about 64 KiB within the
+//! tolerated stall counts as stalled.
+//!
+//! A connection that has not authenticated at the gateway counts as stalled from its first request,
+//! unless it is a terminating proxy's or an API server's. Only the log reports that it was closed.
 
 mod cgroup;
 mod socket_room;

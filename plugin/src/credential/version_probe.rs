@@ -1,6 +1,8 @@
 //! Recognizes the version probe of gcloud's kubectl, which asks the cluster for its version before
 //! every command. Unlike kuberlr, it sets no variable, so the only sign is that kubectl requests a
 //! credential for a command that needs none.
+//!
+//! Other plugins that need no cluster, such as `kubectl krew`, still start a login.
 
 use std::ffi::OsString;
 use std::path::Path;

@@ -2,6 +2,14 @@
 //!
 //! The plugin marks kubectl's environment, and a plugin that the script starts finds the mark. The
 //! variables cannot begin with `GATEPASS_`, because `get-credential` refuses unknown ones.
+//!
+//! While the mark is set, every command except `status`, `version` and `get-credential` fails
+//! without doing anything. These scripts remain a problem:
+//!
+//! - One that clears the environment, as `env -i` does, loses the mark. It must put the real
+//!   kubectl first in the `PATH` that it gives the plugin.
+//! - With one that runs `login` or `setup` and stops at errors, `lend` and `sudo` need `--context`.
+//! - One that puts its own `--kubeconfig` after `"$@"` overrides the user's, as for kubectl.
 
 use std::env::args_os;
 use std::io::Write;

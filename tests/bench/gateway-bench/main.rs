@@ -1,5 +1,6 @@
 //! Part of `make bench`: measures the gateway's overhead. `gateway-bench PART…` runs only the named
-//! [`PARTS`].
+//! [`PARTS`]. `ISSUERS=program:program` adds other builds of the issuer, and `GATEWAYS` adds other
+//! gateways: see [`proxies`].
 
 mod cgroup;
 mod comparison;

@@ -13,6 +13,16 @@
 //!
 //! `issuer/shared/break-glass/FORMATS.md` specifies the formats and the cryptography.
 //!
+//! The other parts of break-glass:
+//!
+//! | Part | Place |
+//! |---|---|
+//! | Key generation and signing | `plugin/ceremony` |
+//! | Finding and probing a kit's contexts | `plugin/src/readiness` |
+//! | The commands | `plugin/src/commands/break_glass` |
+//! | Stored kits, emergency sessions and probes | `plugin/src/break_glass` |
+//! | Accepting and auditing a certificate | `break_glass.rs` in the core, `app` and `routes` |
+//!
 //! This crate handles no secrets: key generation, shares and signing are in `gatepass-ceremony`.
 //! The issuer's core uses it, so it may depend only on `gatepass-algorithm`, `gatepass-escape` and
 //! libraries for signatures and encodings. It must not depend on age, or do any I/O.

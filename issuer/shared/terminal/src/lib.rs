@@ -4,6 +4,9 @@
 //! [`enable`], or if [`relay_stderr_to`] names its terminal. Other output for a pipe or a file never
 //! depends on a terminal. Escape untrusted text before passing it to a screen.
 //!
+//! Text in a right-to-left script, such as a break-glass reason, can appear at the opposite edge of
+//! some terminals.
+//!
 //! This crate may depend on no other Gatepass crate than `gatepass-escape`.
 
 mod message;

@@ -1,5 +1,10 @@
 //! Probes the authorization webhook in direct mode: regularly, and before a revocation is
 //! confirmed. The result affects only statuses, the log and a metric.
+//!
+//! After a failed probe, a revocation's `Accepted` condition has the reason `NotAsked` until a
+//! probe passes. One replica's confirmation is enough, and is never withdrawn. A replica whose
+//! latest probe got a wrong response adds the condition `ProbeFailed` to a new revocation, which
+//! `revoke` prints as a warning if it arrives within a second.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, OnceLock};

@@ -10,6 +10,10 @@
 //!   window is larger than all stream windows combined.
 //! - If a shared connection fails or the API server is closing it, the request falls back to a
 //!   dedicated connection.
+//!
+//! A user who opens and cancels very many requests at once may still make the API server close a
+//! shared connection, and a proxy in front of it may do the same for oversized headers. Other
+//! users' responses on that connection are then cut off, and their clients reopen their watches.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

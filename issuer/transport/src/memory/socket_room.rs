@@ -3,6 +3,13 @@
 //! Linux holds about 4 MB for a client that lags. A slow reader needs that buffer, because the API
 //! server ends a watch that falls behind. But a few hundred stalled clients would fill a replica's
 //! memory with it before any of them could be shed.
+//!
+//! A few dozen paused large downloads start the limit. The API server then ends a lagging watch
+//! sooner, and a stop cuts a paused download whose rest the kernel would otherwise deliver. A
+//! connection that is already further behind may keep up to twice its backlog.
+//!
+//! The limit needs a memory limit and cgroup v2. Without them, one user's 1,000 connections can
+//! hold 4 GB of the node's TCP memory, unless `net.ipv4.tcp_mem` or `tcp_wmem` allows less.
 
 use std::io;
 use std::sync::Arc;
@@ -50,7 +57,8 @@ impl SocketRoom {
     }
 
     /// A missing sample changes nothing. An overloaded replica may have no file descriptor left for
-    /// reading its cgroup.
+    /// reading its cgroup. So after the memory limit is removed, only a restart is sure to lift the
+    /// limit on unsent data.
     pub(crate) fn update(&self, sample: Option<SocketMemory>) {
         if let Some(memory) = sample {
             self.0.store(room_in(memory), Ordering::Relaxed);

@@ -82,6 +82,7 @@ impl TerminatingProxies {
         // Disable ALPN, so that a proxy uses HTTP/1.1 unless it is forced to use HTTP/2. Concurrent
         // requests then have separate connections. Over HTTP/2, HAProxy stops reading the whole
         // connection when the client of one stream stops reading.
+        // Headers far above the limit also close the connection for all of its users.
         tls.alpn_protocols.clear();
         Self {
             trusted,

@@ -3,6 +3,9 @@
 //! hyper would instead close the connection, after a response that does not announce it. A client
 //! that is still sending then loses the response. A proxy also loses its next request on that
 //! connection, which may be another user's.
+//!
+//! A body that is too large or too slow still closes the connection, and a proxy may then report a
+//! 502 in place of the response.
 
 use std::time::Duration;
 

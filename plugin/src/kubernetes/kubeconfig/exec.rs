@@ -1,4 +1,7 @@
 //! The command that a kubeconfig's user runs to get a credential.
+//!
+//! If the command is a script, a `--profile` in its arguments is taken for a Gatepass profile, even
+//! if the script means something else by it, such as a cloud account.
 
 use std::env::{current_exe, split_paths};
 use std::ffi::OsString;

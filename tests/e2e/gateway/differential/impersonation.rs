@@ -86,8 +86,11 @@ const OTHER_REQUESTS: [&str; 20] = [
     AMBIGUOUS_WATCH,
 ];
 
-/// The cases that the gateway refuses even if the API server accepts them. Each is documented in
-/// `docs/reference/gateway.md`.
+/// The cases that the gateway refuses even if the API server accepts them. It refuses `extra`
+/// attributes and reserved names. With constrained verbs, `resourceNames: ["*"]` does not match
+/// four or more groups, `resourceNames` match no list or watch that has a label selector or an
+/// escape in its field selector, and no query may have over 10,000 parameters or a non-ASCII value
+/// of `watch`.
 fn is_gateway_stricter(user: &str, identity: &str, request: &str) -> bool {
     let has_impersonate_verb = user.starts_with("impersonates-") || user == "wildcard-everywhere";
     let is_ambiguous = request == AMBIGUOUS_WATCH || request == padded_request();

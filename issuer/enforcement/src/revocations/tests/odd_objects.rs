@@ -32,6 +32,9 @@ fn odd_json() -> impl Strategy<Value = String> {
     })
 }
 
+/// The issuer enforces a revocation whose `managedFields` have about 10,000 levels, but kubectl
+/// fails on it with `exceeded max depth`, and so do `revocations` and `unrevoke`. It is listed with
+/// `--all-contexts`, and can be deleted with `kubectl delete --raw`.
 fn odd_metadata() -> impl Strategy<Value = String> {
     let times = select(vec![
         "0000-01-01T00:00:00Z",

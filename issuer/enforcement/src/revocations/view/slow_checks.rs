@@ -3,6 +3,10 @@
 //!
 //! Checks overlap. If each began only after the one before, the view would get twice as old as a
 //! check takes.
+//!
+//! With an old Kubernetes or etcd, a replica lists about every 15 seconds even in a healthy
+//! cluster. Once each call to an old etcd takes 2.5 seconds, the gateway refuses requests if it has
+//! thousands of revocations, or hundreds in strict mode.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;

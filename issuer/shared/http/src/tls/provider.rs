@@ -8,6 +8,9 @@ pub fn provider() -> CryptoProvider {
     CryptoProvider {
         // A client sends two key shares: for the first post-quantum group, and for the first
         // classical one. Any other group costs a round trip.
+        //
+        // A server without X25519MLKEM768 may therefore select P-384 although it supports another
+        // ML-KEM group. A slash in OpenSSL's list prevents that: `SecP384r1MLKEM1024/P-384`.
         kx_groups: vec![
             kx_group::X25519MLKEM768,
             kx_group::SECP256R1MLKEM768,

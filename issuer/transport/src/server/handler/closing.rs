@@ -15,6 +15,8 @@ use crate::server::{ListenerRole, wait_for_stop};
 /// The response to a webhook call that may be in transit at shutdown. An API server repeats a call
 /// after this response, but not if the connection just closes. hyper cannot respond before it has a
 /// request, so the response is a constant.
+///
+/// An API server logs an unsolicited response for each of its up to 25 idle connections.
 const RETRY_ELSEWHERE: &[u8] = b"HTTP/1.1 429 Too Many Requests\r\n\
     Retry-After: 0\r\n\
     Connection: close\r\n\

@@ -44,6 +44,9 @@ const SEND_BUFFER_SIZE: usize = 16 * 1024;
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(30);
 /// How long an HTTP/2 ping may remain unacknowledged. On a slow network, a ping waits behind the
 /// responses in transit, of which client-go accepts 4 MiB for each request.
+///
+/// A client that disappears or is suspended therefore keeps its place in the connection limits for
+/// up to 330 seconds, and delays a shutdown as an open watch does.
 const PING_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// HTTP/2 flow-control windows, in bytes. They limit both the inbound data that is buffered, and
