@@ -344,12 +344,12 @@ fn setup_recognizes_the_identity_providers_url() {
 }
 
 #[test]
-fn readme_kubeconfig_works_with_a_private_ca() {
+fn documented_kubeconfig_works_with_a_private_ca() {
     let (world, alice) = before_setup("readme");
-    let printed = code_blocks("README.md", "yaml")
+    let printed = code_blocks("docs/reference/plugin.md", "yaml")
         .into_iter()
         .find(|block| block.contains("get-credential"))
-        .expect("the README has a kubeconfig")
+        .expect("the plugin reference has a kubeconfig")
         .replace("https://gatepass.example.com", &world.issuer.url)
         .replace(
             "BASE64-CA",
