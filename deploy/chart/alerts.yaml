@@ -11,7 +11,7 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: "Suspicious certificate use detected: {{ $labels.finding }}"
-      description: The issuer's log shows the user and the source address. See docs/monitoring.md for how to respond.
+      description: The issuer's log shows the user and the source address. See docs/monitoring.md#respond-to-a-finding.
   - alert: GatepassRevocationsStale
     expr: gatepass_revocation_view_age_seconds > 10
     for: 1m
@@ -126,6 +126,8 @@ groups:
     annotations:
       summary: An issuer cannot load its configuration or key files, and keeps using the previous ones
       description: The issuer's log shows the cause. Correct it before the issuer restarts.
+  # This and the next alert cover serving and CA certificates, and the client certificate in `revocation.kubeconfig`. A certificate is
+  # expiring in the last tenth of its lifetime. The issuer loads a new client certificate, or a new CA for pods, only when it restarts.
   - alert: GatepassCertificateExpiring
     expr: gatepass_expiring_certificates > 0
     for: 5m
@@ -143,14 +145,18 @@ groups:
       description: >-
         Run `gatepass-issuer check`, which names it. If it names none, restart the issuer, which still uses a certificate that you have
         replaced. See docs/keys.md.
-  # Only a warning, because a proxy or users' machines may trust CAs that the issuer does not know.
+  # Only a warning, because a proxy or users' machines may trust CAs that the issuer does not know. Without `tls.ca`
+  # (`listen.tls.authority`), the issuer detects only an expired intermediate.
   - alert: GatepassServingCertificateUntrusted
     expr: gatepass_serving_certificate_untrusted == 1
     for: 5m
     labels: {severity: warning}
     annotations:
       summary: The issuer's serving certificate fails verification, so users may be unable to connect
-      description: The issuer's log and `gatepass-issuer check` give the reason. See docs/keys.md#serving-certificate.
+      description: >-
+        The certificate is not from the CA in `tls.ca`, is for another hostname, or has a missing or expired intermediate. The issuer's log
+        and `gatepass-issuer check` give the reason. See docs/rotating-keys-by-hand.md#serving-certificate.
+  # The issuer fetches each provider's keys every five minutes.
   - alert: GatepassIdentityProviderFailing
     expr: gatepass_identity_providers_failing > 0
     for: 2m
@@ -164,7 +170,7 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: The gateway cannot impersonate users at the API server, so their requests fail
-      description: Run `gatepass-issuer check --online`, with a kubeconfig that does not depend on Gatepass.
+      description: Run `gatepass-issuer check --online`, with an administrator's kubeconfig.
   - alert: GatepassNotIssuing
     expr: >-
       absent(gatepass_build_info)
@@ -176,7 +182,7 @@ groups:
     annotations:
       summary: No issuer is running, or a fault in the issuer fails all certificate requests
       description: >-
-        Check the issuer's pods, with a kubeconfig that does not depend on Gatepass. If they are ready, the `outcome` label of
+        Check the issuer's pods, with an administrator's kubeconfig. If they are ready, the `outcome` label of
         gatepass_certificates_total shows why requests are refused. See docs/troubleshooting.md#no-user-can-log-in.
   # One user can cause this alert while no other is active.
   - alert: GatepassRequestsRefused

@@ -179,7 +179,7 @@
 {{- end }}
 {{- end }}
 {{- if and (.Values.keyRotation).interval (or .Values.apiServer (omit (.Values.signer | default dict) "switchedAt")) }}
-{{- fail "keyRotation needs the gateway and a CA key in the chart's Secret: with apiServer or signer, remove it and follow docs/keys.md#rotate-keys-by-hand" }}
+{{- fail "keyRotation needs the gateway and a CA key in the chart's Secret: with apiServer or signer, remove it and follow docs/rotating-keys-by-hand.md" }}
 {{- end }}
 {{- end }}
 

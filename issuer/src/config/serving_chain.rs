@@ -19,7 +19,8 @@ pub(crate) enum UntrustedChain {
     #[error(
         "listen.tls.certificate: clients that trust listen.tls.authority reject this certificate \
          ({0}). It must be signed by that CA, include its unexpired intermediates, and be valid \
-         for the issuer's hostname. If the CA has changed, see docs/keys.md#serving-certificate"
+         for the issuer's hostname. If the CA has changed, see \
+         docs/rotating-keys-by-hand.md#serving-certificate"
     )]
     Rejected(#[from] rustls::Error),
     #[error(

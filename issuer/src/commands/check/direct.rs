@@ -121,7 +121,7 @@ fn check_client_ca(configuration: &Configuration, url: &str, trusted: &[Vec<Name
         "API server {url}: it does not accept the certificates that this issuer signs, on \
          {refusals} of {} connections. On every control plane node, --client-ca-file must be a \
          separate bundle that includes the CA that `gatepass-issuer ca` prints. Do not edit the \
-         cluster's ca.crt: see docs/direct-mode.md#trust-a-ca",
+         cluster's ca.crt: see docs/api-server-cas.md#trust-a-ca",
         trusted.len()
     ))
 }
@@ -139,7 +139,7 @@ fn check_kits(trusted: &[Vec<Name>]) -> CheckResult {
     if let Some(kit) = partly_trusted.find_map(kit_name) {
         return Failed(format!(
             "break-glass: only some API servers trust the kit {kit}. Give every control plane node \
-             the same --client-ca-file: see docs/direct-mode.md#trust-a-ca"
+             the same --client-ca-file: see docs/api-server-cas.md#trust-a-ca"
         ));
     }
 

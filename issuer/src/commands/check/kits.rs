@@ -94,7 +94,7 @@ fn check_kit(kit: &Kit, url: &str, serving_keys: &[Vec<u8>]) -> CheckResult {
     CheckResult::Warning(format!(
         "break-glass: the kit {name} pins a serving CA that the gateway does not publish, so it \
          may fail on a machine without a current context. Replace the kit: see \
-         docs/keys.md#serving-certificate"
+         docs/rotating-keys-by-hand.md#serving-certificate"
     ))
 }
 
