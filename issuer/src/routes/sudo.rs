@@ -303,6 +303,8 @@ impl<'a> SudoHandler<'a> {
                     .await
                     .map(|()| WriteOutcome::Done)?,
             };
+            // If the API server stores the change and its response is lost, the write fails above.
+            // No message is then sent, and no alert reports a lost one.
             if outcome == WriteOutcome::Done {
                 app.notifier
                     .role_request_stored(&api_request, (app.clock)());

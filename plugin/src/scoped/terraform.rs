@@ -5,6 +5,18 @@
 //! A provider merges its own settings over the kubeconfig, and would send a static token from that
 //! file to its own `host`. Terraform therefore gets a [`kubeconfig`] whose user runs this plugin,
 //! and [`credential`] decides which requests get the scoped credential.
+//!
+//! These limits give nobody more access:
+//!
+//! - Under `sudo`, the file in `KUBE_CONFIG_PATH` lacks contexts that were added after `sudo`
+//!   started. `KUBE_CONFIG_PATHS` has them.
+//! - With that file, a library that takes a plugin's token without its certificate, such as
+//!   Python's `kubernetes`, gets a 401. It has to read `KUBECONFIG`.
+//! - A state backend's `exec` block gets no role. With providers 2.x, neither does a provider's
+//!   `exec` block that has `env`.
+//! - A `KUBE_CONFIG_PATHS` that is left over from `lend` or `sudo`, as in tmux, also stops a
+//!   provider that has its own `config_path`, until the user sets the variable again.
+//! - An upgrade that deletes the plugin's file breaks Terraform under a running `lend` or `sudo`.
 
 mod credential;
 mod kubeconfig;
@@ -38,7 +50,7 @@ const PATH_FILE: &str = "gatepass-scoped-config-path";
 const LIST_FILE: &str = "gatepass-scoped-config-paths";
 
 /// Is `true` under `lend`, also in a process that has detached from it. The name must not begin
-/// with `GATEPASS_`, because released plugins refuse unknown ones.
+/// with `GATEPASS_`, because the plugin refuses unknown variables with that prefix.
 const DELEGATED_VARIABLE: &str = "KUBECTL_GATEPASS_DELEGATED";
 
 /// Is `true` in the generated user entry. Providers 2.x merge their `exec` block into that entry,
