@@ -28,13 +28,13 @@ const UNREACHABLE_IDP: &str = "https://localhost:1";
 const ADMIN_KUBECONFIG: &str = "gatepass-trial/admin.kubeconfig";
 
 fn step(text: &str) -> String {
-    block_with("docs/quick-start.md", text)
+    block_with("docs/trial.md", text)
 }
 
 /// Asserts that a step printed what the page shows, where Keycloak's group is `/dev`.
 #[track_caller]
 fn assert_shown(text: &str, output: &str) {
-    let example = Example::find("docs/quick-start.md", text);
+    let example = Example::find("docs/trial.md", text);
     example.replace("O = dev", "O = /dev").assert_output(output);
 }
 
