@@ -111,6 +111,10 @@ impl Connection {
 
     /// Whether the peer is a TLS-terminating proxy, which sends many users' requests over one
     /// connection. Such a connection has no client certificate.
+    ///
+    /// The connection of a proxy that `listen.terminatingProxy` does not list counts as one user's.
+    /// Identities stay separate, but a revocation closes the requests of everyone on that HTTP/2
+    /// connection.
     pub fn is_shared(&self) -> bool {
         self.proxied.is_some()
     }

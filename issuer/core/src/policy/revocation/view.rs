@@ -351,6 +351,9 @@ impl RevocationView {
 
     /// Like [`Self::denies`], for a principal that may be from any provider that `is_trusted`. The
     /// UID of an account at another provider says nothing about this cluster's users.
+    ///
+    /// The API server does not report a user's provider. In direct mode, a block of an account at a
+    /// trusted provider therefore also denies another provider's user with the same UID.
     pub fn denies_at_providers(
         &self,
         principal: &Principal<'_>,
