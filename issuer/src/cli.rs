@@ -133,8 +133,7 @@ pub struct RotateArgs {
     /// valid. The serving CA is not replaced.
     #[arg(long)]
     pub emergency: bool,
-    /// Algorithm of the new client CA. Defaults to that of the current one. Finish any upgrade
-    /// first, because 0.4.0 cannot load a P-384 client CA.
+    /// Algorithm of the new client CA. Defaults to that of the current one.
     #[arg(long, value_name = "NAME", value_parser = algorithm_parser())]
     pub algorithm: Option<KeyAlgorithm>,
     /// How long to wait for the replicas. After that, the command fails and names those that are
@@ -219,8 +218,7 @@ pub struct InitArgs {
     /// of 30. At a gateway, this includes break-glass.
     #[arg(long)]
     pub strict: bool,
-    /// Algorithm of the generated CAs and certificates. An issuer of release 0.4.0 needs
-    /// `ecdsa-p256`.
+    /// Algorithm of the generated CAs and certificates.
     #[arg(
         long,
         value_name = "NAME",

@@ -40,8 +40,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a step may be delayed before that is logged, and the interval between such warnings.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
-/// The chart sets these variables. Unlike flags and configuration keys, they also reach
-/// `kubectl exec`, and 0.1.0 issuers without key rotation ignore them.
+/// The chart sets these variables. Unlike flags, they also reach `kubectl exec`.
 const VARIABLES: [&str; 3] = [
     "GATEPASS_KEYS_SECRET",
     "GATEPASS_POD_SELECTOR",
@@ -54,8 +53,8 @@ pub enum RotationError {
     #[error("cannot rotate the keys: {0}")]
     Unsupported(#[from] Unsupported),
     #[error(
-        "key rotation requires a pod of this release's Helm chart, which sets {}: upgrade the \
-         chart, or follow docs/keys.md#rotate-keys-by-hand",
+        "key rotation requires a pod of the Helm chart, which sets {}. Without the chart, \
+         follow docs/rotating-keys-by-hand.md",
         VARIABLES.join(", ")
     )]
     NoChart,
@@ -74,8 +73,8 @@ pub enum RotationError {
     Record(#[from] SecretError),
     #[error(
         "every replica rejects the old keys, but an old copy of the Secret could bring them back: \
-         {0}. Upgrade the chart if its Role is older, and keep this pod running: it retries until \
-         the keys are recorded"
+         {0}. Restore the chart's Role if it was changed, and keep this pod running: it retries \
+         until the keys are recorded"
     )]
     Unrecorded(SecretError),
     #[error("the Secret that holds the keys has no valid entry {0}: restore it from a backup")]
@@ -87,8 +86,7 @@ pub enum RotationError {
     NotListed(String),
     #[error(
         "the rotation is at the step `{step}`, which these pods have not loaded: {}. Check their \
-         logs, or delete them. Pods of an earlier release must be upgraded. The rotation then \
-         continues by itself",
+         logs, or delete them. The rotation then continues by itself",
         pods.join(", ")
     )]
     Waiting {
@@ -168,9 +166,8 @@ impl Installation {
         for _ in 0..10 {
             let snapshot = self.read().await?;
             snapshot.check_manager()?;
-            if let Some(algorithm) = algorithm {
-                self.check_migration(&snapshot.keys, algorithm, is_emergency)
-                    .await?;
+            if !is_emergency && let Some(algorithm) = algorithm {
+                migration::check_running_rotation(&snapshot.keys, algorithm)?;
             }
 
             let algorithm = algorithm.unwrap_or_else(|| self.algorithm(&snapshot));
@@ -200,24 +197,6 @@ impl Installation {
     fn algorithm(&self, snapshot: &Snapshot) -> KeyAlgorithm {
         let local = Entries::read(&self.directory).unwrap_or_default();
         current_algorithm(&[&Entries::of(&snapshot.secret), &local])
-    }
-
-    async fn check_migration(
-        &self,
-        keys: &Keys,
-        algorithm: KeyAlgorithm,
-        is_emergency: bool,
-    ) -> Result<(), RotationError> {
-        if !is_emergency {
-            migration::check_running_rotation(keys, algorithm)?;
-        }
-
-        // This leaves only keys that every release loads, so it repairs a premature rollback.
-        let is_way_back = is_emergency && algorithm == KeyAlgorithm::EcdsaP256;
-        if !is_way_back {
-            migration::check_images(&self.replicas().await?, &self.own_pod)?;
-        }
-        Ok(())
     }
 
     /// Records the keys before they are replaced. If this process ends in between, the replicas

@@ -130,12 +130,12 @@ fn revoke_waits_until_revocation_is_accepted() {
 fn mentions_open_shells_only_in_direct_mode() {
     let home = OperatorHome::new();
     let revoke = || home.run(&["revoke", "--group=dev", "--block"]).stdout;
-    assert!(revoke().ends_with("New logins are blocked.\n"));
+    assert!(revoke().contains("New logins are blocked.\n  To undo it:"));
     home.set_conditions(&[
         ("Accepted", "Checked", ""),
         ("StreamsClosed", "DirectMode", "Shells stay open."),
     ]);
-    assert!(revoke().ends_with("New logins are blocked.\nShells stay open.\n"));
+    assert!(revoke().contains("New logins are blocked.\n  Shells stay open.\n  To undo it:"));
 }
 
 #[test]

@@ -265,7 +265,7 @@ impl IssuerSetup {
         std::fs::read_to_string(self.dir.join("ca.crt")).expect("init wrote ca.crt")
     }
 
-    /// Replaces the client CA with one that has a P-256 key, as in an installation from 0.4.0.
+    /// Replaces the client CA with one that has a P-256 key.
     pub fn use_p256_client_ca(&self) {
         let other = self.dir.with_extension("p256");
         let output = Command::new(binary("gatepass-issuer"))

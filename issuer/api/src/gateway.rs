@@ -1,7 +1,6 @@
 //! How clients authenticate at the gateway, and how they learn which methods it accepts.
 //!
-//! The types here add members to the requests and responses of the crate root. Some 0.1.0 issuers
-//! neither send nor read them.
+//! The types here add members to the requests and responses of the crate root.
 
 pub mod probe;
 pub mod renewal;
@@ -84,8 +83,7 @@ pub struct Discovery {
     /// The cluster and its identity providers.
     #[serde(flatten)]
     pub cluster: ClusterInfo,
-    /// The gateway's optional authentication methods. Absent in direct mode (no gateway) and from
-    /// 0.1.0 issuers that have no such methods.
+    /// The gateway's optional authentication methods. Absent in direct mode (no gateway).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gateway: Option<Authentication>,
     /// The OIDC issuer URLs of the identity providers that the issuer has not reached. Their
@@ -113,8 +111,7 @@ pub struct Issued {
     /// The certificate and its gateway token.
     #[serde(flatten)]
     pub response: CertificateResponse,
-    /// The gateway's optional authentication methods. Absent in direct mode (no gateway) and from
-    /// 0.1.0 issuers that have no such methods.
+    /// The gateway's optional authentication methods. Absent in direct mode (no gateway).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gateway: Option<Authentication>,
     /// A bearer token, if the client requested one and the gateway allows it. It expires with the
@@ -141,9 +138,8 @@ impl Issued {
 /// The claims of a proof for `POST /v1/certificates`: those of every proof, and an optional request
 /// for a bearer token.
 ///
-/// A bearer token is requested with a claim because 0.1.0 issuers without bearer tokens ignore
-/// unknown claims but refuse unknown members of the body. The session key also signs the claim, so
-/// an attacker who replays an ordinary request cannot add it.
+/// A bearer token is requested with a claim because the session key signs it, so an attacker who
+/// replays an ordinary request cannot add it.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]

@@ -13,9 +13,7 @@ pub const USER: &str = "gatepass";
 /// The argument of `get-credential` which declares that the server is the issuer's gateway.
 pub const GATEWAY_FLAG: &str = "--gateway";
 
-/// Setting this environment variable to `true` has the same effect as [`GATEWAY_FLAG`]. Use it in
-/// kubeconfigs that must also work with 0.1.0 plugins that lack the flag. They refuse unknown
-/// arguments and unknown `GATEPASS_` variables.
+/// Setting this environment variable to `true` has the same effect as [`GATEWAY_FLAG`].
 pub const GATEWAY_VARIABLE: &str = "KUBECTL_GATEPASS_GATEWAY";
 
 /// A kubeconfig with one context, in which kubectl runs `program` to log in to `cluster`. The user

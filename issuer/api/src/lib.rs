@@ -417,9 +417,6 @@ pub fn parse_namespace(name: &str) -> Result<String, String> {
     Ok(name.to_owned())
 }
 
-/// The former name of [`Delegation`].
-pub type Loan = Delegation;
-
 /// Body of `POST /v1/logout`. The response is 204.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]

@@ -52,11 +52,6 @@ pub struct Refused {
     pub why: String,
 }
 
-/// The former name of [`Activity`].
-pub type People = Activity;
-/// The former name of [`ActiveSession`].
-pub type Present = ActiveSession;
-
 impl ActiveSession {
     /// Whether the session has an open `exec` or `attach` to a pod.
     pub fn has_shell(&self) -> bool {

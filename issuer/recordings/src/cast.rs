@@ -60,7 +60,7 @@ pub struct Metadata {
     /// Whether the process has a terminal.
     pub tty: bool,
     pub input_recorded: bool,
-    /// Whether [`Kind::Stderr`] precedes all data from standard error. Some recordings from 0.1.0
+    /// Whether [`Kind::Stderr`] precedes all data from standard error. A stored recording may
     /// lack that event.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub stderr_marked: bool,
@@ -256,8 +256,7 @@ mod tests {
         }
     }
 
-    /// Players, and 0.1.0 readers that do not distinguish standard error, skip unknown events, and
-    /// expect `b` directly before its event.
+    /// Players skip unknown events, and expect `b` directly before its event.
     #[test]
     fn standard_error_stays_an_output_event() {
         let mut lines = Vec::new();

@@ -114,8 +114,8 @@ async fn new_signer_ca(
 }
 
 /// Returns the paths and contents of a new CA for pod certificates, if one is configured and
-/// neither of its files exists. It has the client CA's algorithm, so that every release that loads
-/// one also loads the other. `new_client_ca` is a client CA that has yet to be written.
+/// neither of its files exists. It has the client CA's algorithm. `new_client_ca` is a client CA
+/// that has yet to be written.
 fn new_pod_ca(
     configuration: &Configuration,
     new_client_ca: Option<&str>,

@@ -40,8 +40,8 @@ impl Configuration {
     }
 
     /// Reports two providers that use the same group prefix without `sharedGroups`. `check` and
-    /// reloads reject such a configuration. At startup the problem is only logged, because some
-    /// 0.1.0 issuers accepted such a configuration and refusing to start would block all logins.
+    /// reloads reject such a configuration. At startup the problem is only logged, because a
+    /// stored configuration may have it, and refusing to start would block all logins.
     pub fn group_prefix_conflict(&self) -> Option<InvalidSetting> {
         let providers = &self.authentication.jwt;
         providers.iter().enumerate().find_map(|(position, provider)| {

@@ -2,7 +2,7 @@
 
 use aws_lc_rs::digest::{SHA256, digest};
 use data_encoding::{BASE64, HEXLOWER};
-use gatepass_api::kubeconfig::{EXTENSION, GATEWAY_VARIABLE, entries_with_issuer};
+use gatepass_api::kubeconfig::{EXTENSION, GATEWAY_FLAG, entries_with_issuer};
 use gatepass_core::cluster::Cluster;
 use gatepass_escape::argument;
 use serde_json::{Value, json};
@@ -35,10 +35,10 @@ pub fn render_kubeconfig(cluster: &Cluster) -> Option<String> {
         .unwrap_or("your platform team");
 
     let exec = &mut document["users"][0]["user"]["exec"];
-    if server.url == cluster.url {
-        // Select gateway mode with an environment variable, because a 0.1.0 plugin that lacks the
-        // flag would reject it.
-        exec["env"] = json!([{"name": GATEWAY_VARIABLE, "value": "true"}]);
+    if server.url == cluster.url
+        && let Some(args) = exec["args"].as_array_mut()
+    {
+        args.push(GATEWAY_FLAG.into());
     }
     // kubectl shows this if it does not find the plugin.
     exec["installHint"] = format!(

@@ -1,30 +1,22 @@
-//! The conditions for `rotate --algorithm`.
+//! The condition for `rotate --algorithm`.
+//!
+//! Every replica loads both algorithms. A third one would need a check that no replica lacks it,
+//! because a replica that cannot load the new CA keeps restoring the previous keys.
 
 use gatepass_algorithm::KeyAlgorithm;
 use gatepass_core::policy::key_rotation::{Keys, Step};
-use kube::api::ResourceExt as _;
 
-use super::pod::{Pod, image};
 use crate::ca::pki;
 
 #[derive(Debug, thiserror::Error)]
-pub enum MigrationError {
-    #[error(
-        "no key was changed, because these pods run another image, which may not support the \
-         algorithm: {}. Finish the upgrade or rollback, then run the command again",
-        .0.join(", ")
-    )]
-    OtherImage(Vec<String>),
-    #[error(
-        "no key was changed, because a rotation to another algorithm is still at the step \
-         `{step}`. Run the command again when `gatepass-issuer check` shows that it has finished. \
-         To switch now, use `rotate --emergency --algorithm {requested}`, which ends every \
-         credential"
-    )]
-    OtherAlgorithm {
-        step: &'static str,
-        requested: &'static str,
-    },
+#[error(
+    "no key was changed, because a rotation to another algorithm is still at the step `{step}`. \
+     Run the command again when `gatepass-issuer check` shows that it has finished. To switch now, \
+     use `rotate --emergency --algorithm {requested}`, which ends every credential"
+)]
+pub struct MigrationError {
+    step: &'static str,
+    requested: &'static str,
 }
 
 /// Fails if a rotation to another algorithm is under way, which the command must not join.
@@ -38,24 +30,8 @@ pub(super) fn check_running_rotation(
         return Ok(());
     }
 
-    Err(MigrationError::OtherAlgorithm {
+    Err(MigrationError {
         step: step.name(),
         requested: requested.name(),
     })
-}
-
-/// Fails unless all pods run the image of `own_pod`. A replica that cannot load the new CA would
-/// keep restoring the previous keys.
-pub(super) fn check_images(pods: &[Pod], own_pod: &str) -> Result<(), MigrationError> {
-    let own_image = pods
-        .iter()
-        .find(|pod| pod.name_any() == own_pod)
-        .and_then(image);
-
-    let others = pods.iter().filter(|pod| image(pod) != own_image);
-    let names: Vec<_> = others.map(Pod::name_any).collect();
-    if names.is_empty() {
-        return Ok(());
-    }
-    Err(MigrationError::OtherImage(names))
 }

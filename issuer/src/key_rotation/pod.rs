@@ -4,22 +4,12 @@ use kube::Client;
 use kube::api::{Api, ApiResource, GroupVersionKind, Object};
 use serde::Deserialize;
 
-/// The name of the issuer's container in the chart.
-const CONTAINER: &str = "issuer";
-
 pub(super) type Pod = Object<PodSpec, PodStatus>;
 
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(super) struct PodSpec {
     node_name: Option<String>,
-    containers: Vec<Container>,
-}
-
-#[derive(Clone, Debug, Deserialize)]
-struct Container {
-    name: String,
-    image: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -41,11 +31,4 @@ pub(super) fn may_be_running(pod: &Pod) -> bool {
         .as_ref()
         .and_then(|status| status.phase.as_deref());
     pod.spec.node_name.is_some() && !matches!(phase, Some("Succeeded" | "Failed"))
-}
-
-/// Ignores sidecars. The image ID is not compared, because it can differ between nodes.
-pub(super) fn image(pod: &Pod) -> Option<&str> {
-    let mut containers = pod.spec.containers.iter();
-    let issuer = containers.find(|container| container.name == CONTAINER)?;
-    issuer.image.as_deref()
 }

@@ -1,8 +1,7 @@
 //! How a rotation is stored in the Secret.
 //!
-//! The signing keys stay in the entries that every release reads, so a rollback works at any step,
-//! if that release supports their algorithm. The chart renders no entry, so Helm and Argo CD change
-//! none.
+//! The signing keys stay in the entries that every release reads, so a rollback works at any step.
+//! The chart renders no entry, so Helm and Argo CD change none.
 
 use std::collections::BTreeMap;
 
@@ -16,8 +15,8 @@ use crate::config::sections::key_rotation::Unsupported;
 
 /// The annotation that maps each pod's name to the fingerprint of its keys, in JSON.
 const REPORTS_ANNOTATION: &str = "gatepass.dev/loaded-keys";
-/// The field managers that do not write the keys again. The API server records writes of earlier
-/// releases as `unknown`, and fields without a manager as `before-first-apply`.
+/// The field managers that do not write the keys again. The API server records a write that names
+/// no manager as `unknown`, and fields without a manager as `before-first-apply`.
 const ONE_TIME_MANAGERS: [&str; 7] = [
     FIELD_MANAGER,
     "unknown",

@@ -48,7 +48,7 @@ struct WebhookEntry {
 pub(crate) enum ProbeResult {
     Passed,
     Failed(ProbeFailure),
-    /// The issuer may not create SubjectAccessReviews, as with the ClusterRole of an older release.
+    /// The issuer may not create SubjectAccessReviews, because its ClusterRole was changed.
     NotTested,
 }
 
@@ -132,11 +132,21 @@ fn worst(results: Vec<ProbeResult>) -> ProbeResult {
     worst.expect("a sample is never empty")
 }
 
-/// The API server reports a webhook's error only if nothing allows the request, so this repeats the
-/// review for a user without permissions.
+/// Tells a failed call from a missing one. The API server reports a webhook's error only if nothing
+/// allows the request, so this repeats the review for a user without permissions. It also repeats
+/// the review unchanged, because the webhook may have timed out only once.
 async fn failed_call(client: &Client, entry: WebhookEntry) -> Option<ProbeResult> {
-    match timeout(TIMEOUT, review(client, entry.name, &[entry.group])).await {
-        Ok(Ok(result @ ProbeResult::Failed(ProbeFailure::CallFailed(_)))) => Some(result),
+    let repeat = async |groups: &[&str]| {
+        let result = timeout(TIMEOUT, review(client, entry.name, groups)).await;
+        result.ok()?.ok()
+    };
+    let groups = [entry.group, AUTHENTICATED_GROUP];
+
+    match tokio::join!(repeat(&groups[..1]), repeat(&groups)) {
+        (Some(result @ ProbeResult::Failed(ProbeFailure::CallFailed(_))), _) => Some(result),
+        (_, Some(ProbeResult::Passed)) => Some(ProbeResult::Failed(ProbeFailure::CallFailed(
+            "one call failed, and the next succeeded".into(),
+        ))),
         _ => None,
     }
 }
@@ -274,6 +284,25 @@ mod tests {
         assert_eq!(
             result,
             ProbeResult::Failed(ProbeFailure::NotCalled("gatepass"))
+        );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn single_timeout_is_not_taken_for_a_missing_webhook() {
+        // After a webhook's timeout, RBAC allows the request, and the status has no error.
+        let mut timed_out = Some(server("allows"));
+        let recovered = server("denies");
+        let service = tower::service_fn(move |request| {
+            let client = timed_out.take().unwrap_or_else(|| recovered.clone());
+            async move { client.send(request).await }
+        });
+        let servers = RoundRobin(vec![Client::new(service, "default")], AtomicUsize::new(0));
+
+        let result = probe_entry(&servers, ENTRIES[1], 1).await;
+
+        assert!(
+            matches!(result, ProbeResult::Failed(ProbeFailure::CallFailed(_))),
+            "{result:?}"
         );
     }
 

@@ -181,11 +181,8 @@ impl StatusReporter {
             is_workload: login.is_workload,
             session: &login.session,
             login_time: login.login_time,
-            issued_at: login.issued.unwrap_or(login.login_time),
-            claims_time: login
-                .claims_time
-                .or(login.issued)
-                .unwrap_or(login.login_time),
+            issued_at: login.issued,
+            claims_time: login.claims_time,
         };
         if is_new {
             self.record_user(&sighting, cluster);
@@ -352,14 +349,6 @@ impl StatusReporter {
                 let stored = RevocationObject::new(stored);
                 if stored.version != object.version {
                     self.superseded.record(object);
-                }
-                if stored.status.are_accounts_pruned() {
-                    tracing::warn!(
-                        name,
-                        next = "apply the chart's CRDs, then repeat the revocation",
-                        "the Revocation CRD is too old to store accounts, so this revocation does \
-                         not follow a renamed account"
-                    );
                 }
             }
             // Another replica wrote the status first, or the object was changed or deleted.

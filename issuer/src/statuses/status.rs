@@ -282,8 +282,7 @@ impl ReplicaView<'_> {
         let old = &draft.object.status;
         let condition = old.condition(ACCOUNTS_REVOKED);
         let is_full = condition.is_some_and(|condition| condition.status != "True");
-        // With a CRD that drops accounts, the replicas would write their accounts in turn forever.
-        if !revocation.follows_accounts() || is_full || old.are_accounts_pruned() {
+        if !revocation.follows_accounts() || is_full {
             return;
         }
 

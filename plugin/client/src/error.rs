@@ -73,8 +73,8 @@ pub enum Error {
         issuer: IssuerUrl,
         profile: String,
     },
-    #[error("the issuer {0} is too old for this command, or it is not the cluster's gateway")]
-    IssuerTooOld(IssuerUrl),
+    #[error("this command needs a gateway, and the issuer {0} is not its cluster's gateway")]
+    NoGateway(IssuerUrl),
     #[error("the login succeeded, but the issuer still refuses access: {0}")]
     RejectedAfterLogin(String),
     #[error("the clock of {server} is {offset_text} {reference_clocks}; the login was not saved")]
@@ -182,7 +182,7 @@ impl Error {
                  Once they have fixed the cause, run: kubectl gatepass login"
             }
             Self::SessionEnded(_) => "run the command again",
-            Self::IssuerTooOld(_) => "ask your platform team to upgrade the issuer",
+            Self::NoGateway(_) => "ask your platform team whether the cluster can use the gateway",
             Self::LoginTimeout(_) => {
                 "check the browser, which may show why the login was refused, then try again. If \
                  no browser opened, run: kubectl gatepass login --flow paste"

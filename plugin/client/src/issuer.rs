@@ -51,8 +51,6 @@ pub enum IssuerError {
     Outage(IssuerUrl, u16),
     #[error("{0} did not respond like a Gatepass issuer: {1}")]
     InvalidResponse(IssuerUrl, String),
-    #[error("the issuer {0} does not support logout: its version is too old")]
-    LogoutUnsupported(IssuerUrl),
     #[error("{} ({}, request {})", .0.reason(), .0.problem.code, Escaped(&.0.problem.request_id))]
     Refused(Box<IssuerRefusal>),
     #[error(transparent)]
@@ -115,7 +113,6 @@ impl IssuerError {
             Self::Outage(..) => {
                 "try again in a minute; if that does not help, tell your platform team".into()
             }
-            Self::LogoutUnsupported(_) => "ask your platform team to upgrade the issuer".into(),
             Self::InvalidResponse(..) => {
                 "compare this URL with the one that your platform team gave you".into()
             }
@@ -169,10 +166,7 @@ impl IssuerError {
             Self::Unreachable(_, source) => source.is_transient(),
             Self::Outage(..) => true,
             Self::Refused(refusal) => refusal.problem.code.status() >= 500,
-            Self::InvalidResponse(..)
-            | Self::LogoutUnsupported(_)
-            | Self::Key(_)
-            | Self::Agent(_) => false,
+            Self::InvalidResponse(..) | Self::Key(_) | Self::Agent(_) => false,
         }
     }
 
@@ -365,9 +359,6 @@ impl<'a> IssuerClient<'a> {
             Ok(_) => Ok(()),
             Err(error) => match error.code() {
                 Some(Code::SessionEnded | Code::Revoked) => Ok(()),
-                Some(Code::NotFound | Code::MethodNotAllowed) => {
-                    Err(IssuerError::LogoutUnsupported(self.url.clone()))
-                }
                 _ => Err(error),
             },
         }

@@ -28,7 +28,7 @@ pub struct Session {
     refreshed: Option<IdToken>,
     #[serde(with = "seconds")]
     login_token_iat: OffsetDateTime,
-    /// Some 0.1.0 plugins stored no expiry time.
+    /// A stored session may lack this time.
     #[serde(default, with = "seconds")]
     login_token_exp: Option<OffsetDateTime>,
     /// The OAuth scopes requested at login.
@@ -38,7 +38,7 @@ pub struct Session {
     #[serde(default, skip_serializing_if = "Tenant::is_empty")]
     pub tenant: Tenant,
     /// Refreshes trust only this CA, because another issuer that shares the session may name
-    /// another. Some 0.1.0 plugins stored no CA.
+    /// another. A stored session may lack the CA.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub idp_ca: Option<LoginCa>,
     /// If this is set, the refresh token is kept only so that logout can revoke it.
@@ -65,8 +65,7 @@ pub enum LoginCa {
     Pem(String),
 }
 
-/// Why a refresh token is no longer used. The serialized sentences are a stored format, which some
-/// 0.1.0 plugins compare as text.
+/// Why a refresh token is no longer used. The serialized sentences are a stored format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum CannotRefresh {
     #[error("the identity provider returns no ID token for a refresh token")]
@@ -107,7 +106,7 @@ pub struct IdToken {
     /// By the identity provider's clock.
     #[serde(with = "seconds")]
     pub iat: OffsetDateTime,
-    /// Some 0.1.0 plugins stored no expiry time.
+    /// A stored session may lack this time.
     #[serde(default, with = "seconds")]
     pub exp: Option<OffsetDateTime>,
     pub subject: String,
@@ -319,7 +318,7 @@ impl Session {
         now - self.iat_and_exp().0 >= half_lifetime.min(max_token_age * REFRESH_FRACTION)
     }
 
-    /// The lifetime of the latest ID token. Unlimited if an older version did not store its expiry.
+    /// The lifetime of the latest ID token. Unlimited if the stored session lacks its expiry.
     pub(crate) fn id_token_lifetime(&self) -> Duration {
         let (iat, exp) = self.iat_and_exp();
         exp.map_or(Duration::MAX, |exp| exp - iat)

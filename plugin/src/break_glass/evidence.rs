@@ -6,7 +6,7 @@ use std::future::ready;
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use gatepass_api::{Code, Problem, path};
+use gatepass_api::{Problem, path};
 use gatepass_break_glass::event::Event;
 use gatepass_client::http::{Connector, HttpError, Request, RequestBuilder};
 use gatepass_client::text::escape::Escaped;
@@ -52,8 +52,6 @@ pub enum RequestError {
     Unreachable(#[from] HttpError),
     #[error("the server did not respond in time")]
     Timeout,
-    #[error("the issuer is too old to keep this record")]
-    Unsupported,
     #[error("{} ({status})", Escaped(message))]
     Refused { status: StatusCode, message: String },
     #[error(
@@ -205,7 +203,6 @@ impl Connection {
         }
 
         let message = match serde_json::from_slice::<Problem>(&body) {
-            Ok(problem) if problem.code == Code::NotFound => return Err(RequestError::Unsupported),
             Ok(problem) => problem.detail,
             Err(_) => {
                 let kubernetes_status: Value = serde_json::from_slice(&body).unwrap_or_default();

@@ -123,7 +123,7 @@ impl KitHealth {
 
     /// Also warns the kit's creator if nobody has drilled recently. Holders get no reminder until
     /// they have used their share, so an untested kit would otherwise look ready to everyone.
-    pub fn findings_for_doctor(&self, paths: &Paths, now: OffsetDateTime) -> Vec<Finding> {
+    pub fn findings_for_report(&self, paths: &Paths, now: OffsetDateTime) -> Vec<Finding> {
         let is_tested = self
             .drills
             .keys()
@@ -361,12 +361,12 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn doctor_warns_only_the_creator_until_somebody_drills() {
+    fn report_warns_only_the_creator_until_somebody_drills() {
         let home = FakeHome::new(UNREACHABLE_URL, true);
         let kit = kit();
         KitStore::new(&home.paths).save(&kit).unwrap();
         let load = || check_offline(&home.paths).unwrap().remove(0);
-        assert_eq!(load().findings_for_doctor(&home.paths, NOW).len(), 0);
+        assert_eq!(load().findings_for_report(&home.paths, NOW).len(), 0);
 
         let event = Event::Made {
             kit: kit.hash(),
@@ -375,10 +375,10 @@ pub(crate) mod tests {
         let line = log::Entry { time: NOW, event }.to_json_line();
         log_file::append(&log_file::path(&home.paths), &line).unwrap();
         let mut health = load();
-        let findings = health.findings_for_doctor(&home.paths, NOW);
+        let findings = health.findings_for_report(&home.paths, NOW);
         assert!(findings[0].message.ends_with("in a drill yet: alice, bob"));
 
         health.drills.insert(name("bob"), NOW);
-        assert_eq!(health.findings_for_doctor(&home.paths, NOW).len(), 0);
+        assert_eq!(health.findings_for_report(&home.paths, NOW).len(), 0);
     }
 }

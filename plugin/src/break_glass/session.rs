@@ -70,7 +70,7 @@ pub struct EmergencySession {
     pub certificate: String,
 }
 
-/// Earlier releases require a string in the stored session.
+/// The stored format requires a string, which is empty for `None`.
 mod empty_as_none {
     use serde::{Deserialize as _, Deserializer, Serializer};
 

@@ -42,7 +42,7 @@ pub enum BreakGlassCommand {
     /// the certificate and its group is bound to a role. Starts no login. With a fleet kit, checks
     /// and reports each selected cluster.
     Drill(DrillArgs),
-    /// Show kits, emergency sessions, and the holders who are due for a drill
+    /// Show kits, their holders' last drills, and emergency sessions
     Status(KitStatusArgs),
     /// Print the break-glass log and verify who signed each request
     Report(ReportArgs),

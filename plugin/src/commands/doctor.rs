@@ -205,7 +205,6 @@ async fn run_checks(
     let kit_statuses = check_online(resolver).await;
     let certificate_gateways: Vec<_> = gateways
         .iter()
-        .filter(|(_, gateway)| gateway.certificate_alone)
         .map(|(issuer, _)| issuer.url.clone())
         .collect();
     let local_state = kubeconfig::LocalState {

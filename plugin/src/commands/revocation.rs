@@ -254,17 +254,11 @@ fn confirm(
     }
 
     let result = "The revocation is in effect.";
-    let undo = format!("To undo it: kubectl gatepass unrevoke {names}");
-    let text = if let Some(screen) = Screen::stdout() {
-        lines.push(undo);
-        let summary = summary::describe(result, command, targets, &revocations[0], &lines);
-        screen.wrap_message(&summary)
-    } else {
-        lines.insert(
-            0,
-            report::remaining_access(targets, command.block).join(" "),
-        );
-        format!("{result} {undo}\n{}", lines.join("\n"))
+    lines.push(format!("To undo it: kubectl gatepass unrevoke {names}"));
+    let summary = summary::describe(result, command, targets, &revocations[0], &lines);
+    let text = match Screen::stdout() {
+        Some(screen) => screen.wrap_message(&summary),
+        None => summary,
     };
     writeln!(out, "{text}").map_err(Error::Output)
 }

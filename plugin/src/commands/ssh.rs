@@ -173,9 +173,8 @@ fn allowed_issuers(
     };
 
     for issuer in issuers {
-        // Some 0.1.0 plugins stored one decision for all profiles. Such a denial always applies. An
-        // approval applies only if this is the user's only profile, because it may have been meant
-        // for another.
+        // A stored decision may lack the profile. Such a denial always applies. An approval applies
+        // only if this is the user's only profile, because it may have been meant for another.
         let legacy_decision = issuer
             .hosts
             .get(host)

@@ -192,14 +192,10 @@ fn announce_request(gateway: &Gateway<'_>, request: &SudoRequest) {
         count => format!("{count} approvals"),
     };
 
-    // The flag has its own line, because scripts read the ID from the end of the command, and some
-    // 0.1.0 plugins reject the flag.
     gateway.context.prompt(&format!(
         "waiting for {approval_count} from the group {} (up to an hour; Ctrl-C cancels). Send the \
          approvers this command:\
-         \n  kubectl gatepass approve {id}\n\
-         with this flag, unless their current context is this cluster:\
-         \n  --issuer {}{}",
+         \n  kubectl gatepass approve {id} --issuer {}{}",
         Escaped(request.approvers.join(" or ")),
         argument(issuer.as_str(), "URL"),
         if request.has_page { &link } else { "" },

@@ -31,8 +31,7 @@ pub struct HostRequest {
     pub profile: String,
     /// Certificate signing request, PEM.
     pub csr: String,
-    /// Whether to fail instead of starting a login. Some 0.1.0 plugins do not send this field.
-    #[serde(default)]
+    /// Whether to fail instead of starting a login.
     pub without_login: bool,
 }
 

@@ -19,8 +19,8 @@ pub(super) struct Recipient {
     pub(super) server: ServerKind,
     pub(super) is_client_go: bool,
     /// Whether the kubeconfig's user entry has `--gateway`, or the equivalent environment variable.
-    /// Without it, the default is to return both the token and the certificate, because the issuer
-    /// may still have 0.1.0 replicas that require both.
+    /// Without it, the default is to return both the token and the certificate, which works
+    /// whether or not the server is the gateway.
     pub(super) declares_gateway: bool,
     /// The value of `--credential`.
     pub(super) requested: Option<CredentialForm>,

@@ -80,7 +80,7 @@ fn login_errors() {
         },
         SessionEnded("you logged out".into()),
         LoginTimeout(300),
-        IssuerTooOld(url()),
+        NoGateway(url()),
         RejectedAfterLogin("REASON".into()),
         UsageError::ForbiddenInKubeconfig("logout").into(),
         Listen(":8000".into(), io::ErrorKind::AddrInUse.into()),
@@ -128,7 +128,6 @@ fn issuer_failures() {
     let errors = [
         IssuerError::Outage(url(), 502),
         IssuerError::InvalidResponse(url(), "the body is not JSON".into()),
-        IssuerError::LogoutUnsupported(url()),
         refusal(&Code::Revoked, Some("2026-09-21T14:14:00Z")),
         refusal(&Code::Revoked, Some("2026-09-21T14:13:00Z")),
     ];

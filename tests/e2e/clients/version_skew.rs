@@ -77,7 +77,7 @@ fn old_plugin_works_with_new_issuer() {
     let user = admin_machine(&world, "skew-old-plugin");
     install_plugin(&user, &released(PLUGIN));
     set_up(&user, &world.issuer.url);
-    // `setup` of 0.1.0 wrote this one entry for all clusters.
+    // A stored kubeconfig may have this one entry for all clusters.
     replace_user_entry(&user, &["get-credential"]);
 
     install_plugin(&user, &binary(PLUGIN));
@@ -110,7 +110,7 @@ fn old_kubeconfig_survives_rolling_upgrade() {
         world.issuer.shut_down();
         set_up(&user, &world.issuer.url);
         if lacks_gateway_flag {
-            // `setup` wrote this entry for an issuer of 0.1.0.
+            // A stored entry may lack `--gateway`.
             replace_user_entry(&user, &["get-credential", "--issuer", &world.issuer.url]);
         }
         assert_clients_work();

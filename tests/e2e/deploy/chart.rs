@@ -372,8 +372,7 @@ fn template_requires_renewal_unless_that_is_turned_off() {
 #[test]
 #[ignore = "chart: needs Helm"]
 fn template_omits_disabled_bearer_tokens() {
-    // Older replicas reject the `bearerTokens` key, so the chart omits it when it is off. Helm
-    // reads `off` in a values file as `false`.
+    // Helm reads `off` in a values file as `false`, which the issuer would reject.
     for (mode, expected) in [
         ("off", Value::Null),
         ("false", Value::Null),

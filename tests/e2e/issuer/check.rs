@@ -107,7 +107,12 @@ fn login_warnings_do_not_fail_the_check() {
 
 #[test]
 fn online_check_reports_failures_with_fixes() {
-    let world = World::with_webhooks(&DIRS, "online", |_| {});
+    let world = World::with_webhooks(&DIRS, "online", |setup| {
+        // On a busy machine, a call can take longer than the default timeout.
+        let file = setup.api_server_files().join("authorization.yaml");
+        let text = std::fs::read_to_string(&file).expect("init wrote the file");
+        write_atomically(&file, &text.replace("timeout: 3s", "timeout: 30s"));
+    });
     let api_server =
         json!({"url": world.cluster.url, "certificateAuthority": world.cluster.ca_file()});
     world

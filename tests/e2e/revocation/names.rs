@@ -150,29 +150,6 @@ fn block_learns_account_from_refused_login() {
 }
 
 #[test]
-fn older_crd_blocks_the_name_and_warns() {
-    let world = World::behind_gateway_with(&DIRS, "older-crd", &[]);
-    let status = "/spec/versions/0/schema/openAPIV3Schema/properties/status/properties";
-    let patch = ["accounts", "renamedAccounts"]
-        .map(|field| json!({"op": "remove", "path": format!("{status}/{field}")}));
-    let patch = format!("--patch={}", json!(patch));
-    let crd = "crd/revocations.gatepass.dev";
-    world
-        .cluster
-        .admin_ok(&["patch", crd, "--type=json", &patch]);
-    let ines = machine_as(&world, "ines", "ines");
-    ines.whoami();
-    let operator = Operator::new(&world);
-    until("the API server uses the older CRD", || {
-        let revoked = operator
-            .run(&["revoke", "--user=ines", "--block"])
-            .expect_ok();
-        revoked.stderr.contains("CRD is too old")
-    });
-    ines.gatepass(&["login"]).expect_refused(&["revoked"]);
-}
-
-#[test]
 #[ignore = "tools: needs two control planes"]
 fn fleet_block_follows_the_account_where_it_was_never_seen() {
     let dir = DIRS.dir("fleet");

@@ -75,17 +75,7 @@ pub(crate) fn start_approval(approver: &Machine, requester: &mut Terminal) -> Te
     requester.wait_for("Send the approvers this command:");
     requester.wait_for("kubectl gatepass ");
     let command = requester.wait_for("\n");
-    assert_eq!(
-        command.split_whitespace().count(),
-        2,
-        "the line ends with the ID"
-    );
-    requester.wait_for("--issuer ");
-    let issuer = requester.wait_for("\n");
-    let mut approval = start_gatepass(
-        approver,
-        &format!("{} --issuer {}", command.trim(), issuer.trim()),
-    );
+    let mut approval = start_gatepass(approver, command.trim());
     approval.wait_for("Approve? [yes/no]");
     approval
 }

@@ -426,7 +426,7 @@ fn session_survives_restart_of_keyring_without_password() {
     restart_keyring(&alice);
     assert_eq!(alice.keyring_secrets(), stored);
 
-    // Earlier releases stored the JSON as it is.
+    // A stored session may be plain JSON.
     overwrite_session(&alice, "--collection=default", stored[0].as_bytes());
     restart_keyring(&alice);
     alice.forget_credential();
@@ -448,7 +448,7 @@ fn opens_session_stored_as_plain_json() {
         let alice = machine_with_keyring(&world, name, keyring);
         whoami(&alice);
 
-        // Some 0.1.0 plugins stored the session without encoding it.
+        // A stored session may lack the encoding.
         let session = alice.stored_sessions().remove(0).to_string();
         assert!(
             session.contains(r"\n"),

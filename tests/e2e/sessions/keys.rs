@@ -35,8 +35,8 @@ fn session_algorithm(machine: &Machine) -> &'static SignatureAlgorithm {
     KeyPair::try_from(pkcs8).expect("a private key").algorithm()
 }
 
-/// Replaces the stored session and credential with those of a login with P-256 keys, as 0.5.0 made
-/// them. The credential has expired. Returns its certificate and key.
+/// Replaces the stored session and credential with those of a login with P-256 keys. The credential
+/// has expired. Returns its certificate and key.
 fn store_p256_login(world: &World, machine: &Machine) -> (String, String) {
     let login = ManualLogin::new(&world.idp, "alice");
     let identity = login.credential_at(&world.issuer.direct_url(), &world.issuer);

@@ -428,7 +428,7 @@ fn logout_all_continues_if_one_provider_is_down() {
         .expect_refused(&["several issuers"]);
     let run = alice.gatepass(&["logout", "--all"]);
     let revoked_message = format!(
-        "logged out of the Gatepass session from {} (profile default); its refresh token was \
+        "logged out of the Gatepass session from {} (profile default)\n  its refresh token was \
          revoked",
         nano.issuer
     );

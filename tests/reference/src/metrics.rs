@@ -13,7 +13,7 @@ const INTRODUCTION: &str = "\
 # Metrics
 
 Each replica serves these metrics at `/metrics` on `listen.healthAddress`, in the OpenMetrics text format. The chart uses port 8081.
-[Monitoring](../monitoring.md) explains how to scrape them, and lists the alerts.
+[Monitoring](../monitoring.md) explains how to scrape them, and how to set up alerts.
 
 Counters start at 0 for each listed label value. Labels never contain usernames or other request data.
 ";

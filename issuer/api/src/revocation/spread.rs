@@ -2,8 +2,8 @@
 //!
 //! An issuer blocks only the accounts that it has seen. `revoke` therefore collects the accounts
 //! from all selected clusters, and gives each cluster that lacks one a second revocation, which
-//! lists them in an annotation. Every version of the CRD stores annotations, and operators can
-//! create revocations but not update them.
+//! lists them in an annotation. A second one is needed because operators can create revocations
+//! but not update them.
 //!
 //! A compromised cluster could report other users' accounts, so these are skipped, even with
 //! `--exact`:

@@ -9,8 +9,7 @@ use super::{CHECKED, NOT_ASKED, Target, UNKNOWN_NAME};
 /// The type of the condition that says whether the revocation is in effect.
 pub const ACCEPTED: &str = "Accepted";
 /// The type of the condition whose message is a JSON list of targets: other spellings of the target
-/// that are not revoked as strictly. They are in a condition because every version of the CRD
-/// stores conditions.
+/// that are not revoked as strictly.
 pub const OTHER_SPELLINGS: &str = "OtherSpellings";
 /// The type of the condition that says whether [`Status::accounts`] has all accounts that were seen
 /// with the target. It is absent if there are none.
@@ -104,13 +103,6 @@ impl Status {
         let condition = self.condition(OTHER_SPELLINGS);
         let targets = condition.and_then(|condition| serde_json::from_str(&condition.message).ok());
         targets.unwrap_or_default()
-    }
-
-    /// Whether an issuer wrote accounts that the API server dropped, because the cluster has a
-    /// 0.1.0 CRD without `status.accounts`.
-    pub fn are_accounts_pruned(&self) -> bool {
-        let condition = self.condition(ACCOUNTS_REVOKED);
-        self.accounts.is_empty() && condition.is_some_and(|condition| condition.status == "True")
     }
 }
 

@@ -17,11 +17,8 @@ pub const SETTLE_TIME: Duration = Duration::from_secs(1);
 pub const NAME_GIVEN_UP: &str = "No account has this name any longer.";
 
 const BREAK_GLASS_PREFIX: &str = "break-glass:";
-const PRUNED_WARNING: &str = "only the name is blocked, so the user can log in again if their \
-    account is renamed. The cluster's Revocation CRD is too old to store accounts: apply the \
-    chart's CRDs, then repeat the revocation";
 const IGNORED_WARNING: &str = "the accounts from other clusters are not blocked, so the user can \
-    log in again if their account is renamed. Upgrade the issuer, then repeat the revocation";
+    log in again if their account is renamed. Repeat the revocation";
 
 /// The result of one `revoke` command in one cluster.
 #[derive(Clone, Debug)]
@@ -212,8 +209,6 @@ impl AccountReport {
     pub fn new(spec: &RevocationSpec, status: &Status) -> Self {
         if !spec.blocks_username() {
             Self::Notes(Vec::new())
-        } else if status.are_accounts_pruned() {
-            Self::Warning(PRUNED_WARNING)
         } else if status.accounts.is_empty() {
             Self::Notes(vec![
                 "No account was found for this name. One that tries to log in with it is then \

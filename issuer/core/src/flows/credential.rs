@@ -93,11 +93,10 @@ pub struct Login {
     pub subject_id: String,
     pub session: String,
     pub login_time: Timestamp,
-    /// When the credential was issued. Some 0.1.0 issuers omit it from tokens.
-    pub issued: Option<Timestamp>,
-    /// When the provider issued the ID token, which a client may reuse for minutes. Some 0.1.0
-    /// issuers omit it from tokens.
-    pub claims_time: Option<Timestamp>,
+    /// When the credential was issued.
+    pub issued: Timestamp,
+    /// When the provider issued the ID token, which a client may reuse for minutes.
+    pub claims_time: Timestamp,
     pub not_after: Timestamp,
     /// The session marker, as the API server receives it.
     pub marker: String,
@@ -117,13 +116,11 @@ struct GatewayClaims {
     identity: Identity,
     marker: String,
     credential_id: String,
-    /// Absent in tokens from 0.1.0 issuers that do not support bearer tokens.
     alternate_id: Option<String>,
     bound: bool,
-    #[serde(default)]
     is_workload: bool,
-    issued: Option<Timestamp>,
-    claims_time: Option<Timestamp>,
+    issued: Timestamp,
+    claims_time: Timestamp,
     key: String,
 }
 
@@ -230,8 +227,8 @@ impl GatewayClaims {
             alternate_id: ids.alternate.clone(),
             bound: approved.is_bound(),
             is_workload: approved.is_workload(),
-            issued: Some(approved.issued_at),
-            claims_time: Some(approved.claims_time),
+            issued: approved.issued_at,
+            claims_time: approved.claims_time,
             key: approved.csr().key_id(),
         }
     }

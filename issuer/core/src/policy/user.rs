@@ -10,8 +10,8 @@ use crate::token::ids;
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct UserSession {
-    /// The OIDC issuer URL, if known. It is not stored here, because 0.1.0 replicas reject unknown
-    /// fields.
+    /// The OIDC issuer URL, if known. It is not stored, because replicas ignore a stored request
+    /// that has an unknown field.
     #[serde(skip)]
     pub(crate) provider: Option<String>,
     pub(crate) user: String,

@@ -86,6 +86,9 @@ pub(super) fn credential(subject_id: &str, groups: &[&str], id: &str) -> Gateway
         "marker": marker,
         "credentialId": id,
         "bound": true,
+        "isWorkload": false,
+        "issued": 1_790_000_000,
+        "claimsTime": 1_790_000_000,
         "key": "",
     });
     let token = cluster.encode_with_mac(MacDomain::GatewayToken, &claims);

@@ -3,8 +3,8 @@
 //!
 //! Each holder builds the bytes to sign locally from the approved request, and never accepts them
 //! from another party. Every release must produce identical bytes, so this module sets each field
-//! explicitly and relies on DER being canonical. The tests of `gatepass-ceremony` hold files from
-//! the first release that must stay valid.
+//! explicitly and relies on DER being canonical. The tests of `gatepass-ceremony` hold stored files
+//! that must stay valid.
 
 pub mod signed;
 

@@ -38,7 +38,8 @@ pub fn credential_id(der: &[u8]) -> String {
     }
 }
 
-/// The credential ID that an API server, or a 0.4.0 plugin, derives from a certificate (DER).
+/// The credential ID that an API server derives from a certificate (DER). A stored revocation may
+/// name any emergency certificate by this ID.
 pub fn id_of_bytes(der: &[u8]) -> String {
     format_id(Hash(sha256(&[der])))
 }

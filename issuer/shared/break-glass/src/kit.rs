@@ -79,8 +79,7 @@ pub enum KitError {
 }
 
 /// The value of [`Server::ca`] for a server with a publicly trusted certificate. It is an empty PEM
-/// block, because earlier releases reject a kit without a block, and holders who run those releases
-/// must still be able to approve requests.
+/// block, because the kit's signed format requires a block.
 pub const SYSTEM_CAS: &str = "-----BEGIN CERTIFICATE-----\n-----END CERTIFICATE-----\n";
 
 /// The CA that a [`Server::ca`] pins; `None` for the system's CAs.
@@ -96,10 +95,6 @@ impl Kit {
     pub fn parse(text: &str) -> Result<Self, KitError> {
         match armor::read(text) {
             Err(ArmorError::Content { detail, .. }) => Err(KitError::Content(detail)),
-            // Share files from early versions contained no kit.
-            Err(ArmorError::NotFound { .. }) if text.contains(AGE_HEADER) => Err(
-                KitError::Content(Escaped::new("the share file contains no kit")),
-            ),
             file => Self::verify(file?),
         }
     }

@@ -37,8 +37,8 @@ pub enum NameError {
     Reason(Escaped),
 }
 
-/// Like [`gatepass_escape::is_one_line`], but rejects every joiner. Holders with an earlier release
-/// do so, and they must be able to read each kit and request.
+/// Like [`gatepass_escape::is_one_line`], but rejects every joiner. Holders verify each kit and
+/// request with their own plugin, so relaxing this rule could block a quorum in an emergency.
 pub(crate) fn is_one_line(text: &str) -> bool {
     gatepass_escape::is_one_line(text) && !text.contains(JOINERS)
 }

@@ -30,8 +30,6 @@ const PRECISION_BYTES: usize = 256;
 /// Errors that prevent the probe from reaching a result.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("this version of the issuer does not support the proxy check; upgrade the issuer")]
-    Unsupported,
     #[error("{PATH} returned the unexpected status {0}")]
     Status(StatusCode),
     #[error("failed to create a client certificate: {0}")]
@@ -211,15 +209,15 @@ fn with_token(bytes: usize) -> (RequestBuilder, usize) {
 }
 
 /// Parses the gateway's report of what it received. Returns `None` if a proxy refused the request.
-/// A response from an overloaded proxy or from an issuer without the probe endpoint is an error,
-/// because it does not show whether the request would be forwarded.
+/// A response from an overloaded proxy, or the issuer's own 404, is an error, because it does not
+/// show whether the request would be forwarded.
 fn parse_report(response: &Response<Vec<u8>>) -> Result<Option<Received>, Error> {
     let status = response.status();
     let body = response.body();
     match status.as_u16() {
         429 | 503 | 504 => Err(Error::Status(status)),
         404 if serde_json::from_slice::<gatepass_api::Problem>(body).is_ok() => {
-            Err(Error::Unsupported)
+            Err(Error::Status(status))
         }
         _ => Ok(serde_json::from_slice(body).ok()),
     }

@@ -91,7 +91,7 @@ fn select_key(mut keys: Vec<Key>, configured: Option<&str>) -> Result<Vec<u8>, S
     keys.retain(|key| configured.is_none_or(|configured| configured == key.fingerprint));
     let mut points: Vec<_> = keys.into_iter().filter_map(|key| key.point).collect();
 
-    // 0.4.0 ignores P-384 keys, and an upgrade must not change the signing key.
+    // If the agent has keys of both algorithms, the stored configuration means its P-256 key.
     let is_p256 = |point: &Vec<u8>| KeyAlgorithm::of_point(point) == Some(KeyAlgorithm::EcdsaP256);
     if points.iter().any(is_p256) {
         points.retain(is_p256);

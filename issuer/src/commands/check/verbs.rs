@@ -1,5 +1,5 @@
-//! Constrained impersonation needs a permission for each verb that the gateway forwards. A role
-//! from an earlier release can lack some, and then only those requests fail.
+//! Constrained impersonation needs a permission for each verb that the gateway forwards. If a role
+//! has lost some, only those requests fail.
 
 use futures_util::future::join_all;
 use gatepass_enforcement::impersonation_probe::NAME;

@@ -157,7 +157,7 @@ async fn rejects_invalid_config_until_fixed() {
     assert_eq!((fixture.ttl(), fixture.status().refused), (300, false));
 }
 
-/// Older versions accepted conflicting group prefixes, so a conflict that is already active must
+/// The issuer starts with conflicting group prefixes, so a conflict that is already active must
 /// not block reloads.
 #[tokio::test]
 async fn rejects_only_new_group_prefix_conflicts() {

@@ -30,7 +30,7 @@ pub struct KeyRotation {
 pub enum Unsupported {
     #[error(
         "in direct mode, the API servers must trust a new client CA before the issuer signs with \
-         it: see docs/direct-mode.md#replace-the-client-ca"
+         it: see docs/api-server-cas.md#replace-the-client-ca"
     )]
     DirectMode,
     #[error(
@@ -41,13 +41,13 @@ pub enum Unsupported {
     #[error(
         "the keys are not the entries ca.crt, ca.key and marker.key of the Helm chart's Secret. \
          Make every replica trust new keys, sign with them, and remove the old ones after \
-         session.maxAge: see docs/keys.md#rotate-keys-by-hand"
+         session.maxAge: see docs/rotating-keys-by-hand.md"
     )]
     OtherFiles,
     #[error(
         "{0:?} writes the keys in the Secret, and would undo a rotation. At their source, make \
          every replica trust new keys, sign with them, and remove the old ones after \
-         session.maxAge: see docs/keys.md#rotate-keys-by-hand. If it no longer writes them, see \
+         session.maxAge: see docs/rotating-keys-by-hand.md. If it no longer writes them, see \
          docs/reference/keys.md#a-secret-that-another-tool-writes"
     )]
     OtherManager(String),
@@ -74,8 +74,7 @@ impl LoadedKeys {
 
 impl Configuration {
     /// Reads the state of the rotation and the dropped keys from `directory`, which holds the copy
-    /// of the Secret. The configuration does not name those files, because 0.1.0 replicas without
-    /// key rotation must be able to read the same configuration.
+    /// of the Secret. The configuration does not name those files.
     pub(crate) fn read_rotation(&mut self, directory: &Path) -> Result<(), InvalidSetting> {
         self.dropped_keys = DroppedKeys::read(directory).map_err(at_key("dropped keys"))?;
         self.rotation = File::from(directory.join(entries::ROTATION));

@@ -18,14 +18,6 @@ impl Fixture {
         pki::key_algorithm(&self.keys().newest().verifying.ca_certificate).unwrap()
     }
 
-    /// Gives the pods `a` and `b` these issuer images, and sidecars that differ.
-    fn set_images(&self, images: [&str; 2]) {
-        for (pod, image) in ["a", "b"].into_iter().zip(images) {
-            self.api_server.state().objects.get_mut(pod).unwrap()["spec"]["containers"] =
-                json!([{"name": "mesh", "image": pod}, {"name": "issuer", "image": image}]);
-        }
-    }
-
     async fn rotate(&self, is_emergency: bool, algorithm: Option<KeyAlgorithm>) {
         self.pod("a")
             .start(is_emergency, algorithm, NOW)
@@ -34,12 +26,9 @@ impl Fixture {
     }
 
     /// Asserts that the command fails without changing anything, and returns its message.
-    async fn refusal(&self, is_emergency: bool, algorithm: KeyAlgorithm) -> String {
+    async fn refusal(&self, algorithm: KeyAlgorithm) -> String {
         let before = self.api_server.state().objects.clone();
-        let result = self
-            .pod("a")
-            .start(is_emergency, Some(algorithm), NOW)
-            .await;
+        let result = self.pod("a").start(false, Some(algorithm), NOW).await;
 
         assert!(self.api_server.state().objects == before);
         assert_eq!(self.dropped_keys(), DroppedKeys::default());
@@ -48,10 +37,9 @@ impl Fixture {
 }
 
 #[tokio::test]
-async fn command_keeps_the_algorithm_whatever_the_images() {
+async fn command_keeps_the_algorithm() {
     for algorithm in KeyAlgorithm::ALL {
         let fixture = Fixture::with_algorithm(algorithm);
-        fixture.set_images(["new", "old"]);
         for is_emergency in [false, true] {
             fixture.rotate(is_emergency, None).await;
             assert_eq!(fixture.newest_algorithm(), algorithm);
@@ -89,32 +77,10 @@ async fn flag_changes_the_algorithm() {
     for (old, new) in [(EcdsaP256, EcdsaP384), (EcdsaP384, EcdsaP256)] {
         for is_emergency in [false, true] {
             let fixture = Fixture::with_algorithm(old);
-            fixture.set_images(["new", "new"]);
             fixture.rotate(is_emergency, Some(new)).await;
             assert_eq!(fixture.newest_algorithm(), new);
         }
     }
-}
-
-#[tokio::test]
-async fn flag_is_refused_while_a_pod_runs_another_image() {
-    let fixture = Fixture::with_algorithm(EcdsaP256);
-    fixture.set_images(["new", "old"]);
-    for is_emergency in [false, true] {
-        let message = fixture.refusal(is_emergency, EcdsaP384).await;
-        assert!(
-            message.contains("another image") && message.contains(": b. "),
-            "{message}"
-        );
-    }
-}
-
-#[tokio::test]
-async fn emergency_leads_back_to_p256_during_a_rollback() {
-    let fixture = Fixture::with_algorithm(EcdsaP384);
-    fixture.set_images(["new", "old"]);
-    fixture.rotate(true, Some(EcdsaP256)).await;
-    assert_eq!(fixture.newest_algorithm(), EcdsaP256);
 }
 
 #[tokio::test]
@@ -132,7 +98,7 @@ async fn only_an_emergency_reverses_a_running_migration() {
     let fixture = Fixture::with_algorithm(EcdsaP256);
     fixture.rotate(false, Some(EcdsaP384)).await;
     for step in ["`trust`", "`sign`", "`overlap`"] {
-        let message = fixture.refusal(false, EcdsaP256).await;
+        let message = fixture.refusal(EcdsaP256).await;
         let way_back = "--emergency --algorithm ecdsa-p256";
         assert!(
             message.contains(step) && message.contains(way_back),

@@ -21,7 +21,6 @@ struct Fixture {
     probes: [Option<ProbeResult>; 2],
     revocations: CacheWriter,
     prefixed_names: Vec<Target>,
-    has_old_crd: bool,
 }
 
 fn sighting<'a>(username: &'a str, session: &'a str, issued_at: Timestamp) -> Sighting<'a> {
@@ -57,7 +56,6 @@ impl Fixture {
             probes: [None, None],
             revocations: RevocationCache::new(Mode::BestEffort).1,
             prefixed_names: Vec::new(),
-            has_old_crd: false,
         }
     }
 
@@ -115,10 +113,6 @@ impl Fixture {
                 if let Some(update) = self.update(replica) {
                     assert_eq!(update.patch["metadata"]["resourceVersion"], "7");
                     merge_status(&mut self.object, &update.patch);
-                }
-                if self.has_old_crd {
-                    self.object["status"] =
-                        json!({"conditions": self.object["status"]["conditions"]});
                 }
             }
         }
@@ -235,15 +229,12 @@ fn replica_that_knows_most_writes_first() {
 
 #[test]
 fn combines_spellings_of_all_replicas() {
-    for has_old_crd in [false, true] {
-        let mut fixture = Fixture::block("bob");
-        fixture.has_old_crd = has_old_crd;
-        for (replica, name) in [(0, "bob"), (0, "Bob"), (1, "corp-bob"), (1, "bobby")] {
-            fixture.see(replica, name, name, NOW);
-        }
-        let expected = Verdict::ProbablyMissed(users(&["Bob", "corp-bob"]));
-        assert_eq!(fixture.verdict(), expected);
+    let mut fixture = Fixture::block("bob");
+    for (replica, name) in [(0, "bob"), (0, "Bob"), (1, "corp-bob"), (1, "bobby")] {
+        fixture.see(replica, name, name, NOW);
     }
+    let expected = Verdict::ProbablyMissed(users(&["Bob", "corp-bob"]));
+    assert_eq!(fixture.verdict(), expected);
 }
 
 #[test]
@@ -490,7 +481,7 @@ fn reported_account_cannot_lock_out_a_known_user() {
     }
 }
 
-/// This is the annotation as some 0.1.0 builds stored it. They accepted any subject ID.
+/// A stored annotation may have a subject ID in any form.
 #[test]
 fn blocks_stored_reported_accounts() {
     let accounts = concat!(
@@ -528,17 +519,7 @@ fn too_many_accounts_fail_the_revocation() {
 }
 
 #[test]
-fn older_crd_is_detected() {
-    let mut fixture = Fixture::block("bob");
-    fixture.has_old_crd = true;
-    fixture.see(0, "bob", "a", NOW);
-    fixture.see(1, "bob", "b", NOW);
-    assert!(fixture.settle().are_accounts_pruned());
-    assert_eq!(fixture.verdict(), Verdict::Revoked);
-}
-
-#[test]
-fn restores_conditions_that_an_older_replica_overwrote() {
+fn restores_conditions_that_were_overwritten() {
     let mut fixture = Fixture::block("bob");
     fixture.see(0, "bob", "a", NOW);
     fixture.see(0, "Bob", "b", NOW);

@@ -196,17 +196,15 @@ fn rejects_modified_kit() {
 }
 
 #[test]
-fn legacy_files_fail_with_rotation_hint() {
+fn unsupported_kit_version_fails_with_rotation_hint() {
     let signature = BASE64.encode(&[0_u8; 64]);
     let payload = BASE64.encode(br#"{"version":1,"revision":1}"#);
     let kit = RawKit(serde_json::json!({
         "payload": payload, "signature": signature, "authoritySignature": signature,
     }));
-    let share = "-----BEGIN AGE ENCRYPTED FILE-----\nYWdl\n-----END AGE ENCRYPTED FILE-----\n";
-    for legacy_file in [share, &kit.armor()] {
-        let error = Kit::parse(legacy_file).unwrap_err().to_string();
-        assert!(error.contains("init --rotate"), "{error}");
-    }
+
+    let error = Kit::parse(&kit.armor()).unwrap_err().to_string();
+    assert!(error.contains("init --rotate"), "{error}");
 }
 
 /// A kit message with arbitrary JSON content.

@@ -8,7 +8,6 @@
 pub mod roster;
 pub mod turn;
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
@@ -24,8 +23,6 @@ use crate::config::settings::IssuerUrl;
 use crate::config::trusted_issuers::TrustedIssuer;
 use crate::http::MAX_CONCURRENCY;
 use crate::os::platform::spawn_detached;
-use crate::os::state_file::StateFile;
-use crate::store::lock::{LockKind, Locks};
 use crate::store::{Entry, Store};
 use crate::text::escape::Escaped;
 
@@ -56,10 +53,7 @@ pub fn state(store: &Store, entry: &Entry<'_>) -> Option<Record> {
             },
         })
     };
-    let record = roster
-        .first()
-        .or_else(|| legacy_state(store, entry))
-        .or_else(exited)?;
+    let record = roster.first().or_else(exited)?;
 
     let credential = store
         .load(entry)
@@ -70,16 +64,6 @@ pub fn state(store: &Store, entry: &Entry<'_>) -> Option<Record> {
         return None;
     }
     Some(record)
-}
-
-/// A working process of a 0.1.0 plugin that uses `renewals.json` and ignores the roster.
-fn legacy_state(store: &Store, entry: &Entry<'_>) -> Option<Record> {
-    let dir = store.metadata_dir();
-    let file = StateFile::<BTreeMap<String, Record>>::new(dir.join("renewals.json"));
-    let record = file.read().ok()?.remove(&entry.key(&dir))?;
-
-    let is_running = Locks::new(dir.join("locks")).is_held(entry, LockKind::Background)?;
-    is_running.then_some(record)
 }
 
 /// Starts a renewal process, unless this is one.

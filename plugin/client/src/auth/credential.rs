@@ -26,8 +26,7 @@ pub struct Credential {
     #[serde(default)]
     pass: Option<String>,
     /// The authentication methods that the gateway accepts besides the gateway token. `None` if the
-    /// cluster has no gateway, or if a 0.1.0 build without such methods issued or stored the
-    /// credential.
+    /// cluster has no gateway, or if the stored credential does not list them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gateway: Option<Authentication>,
     /// A token that authenticates without the key, if the gateway allows that.

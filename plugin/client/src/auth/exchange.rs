@@ -110,14 +110,13 @@ pub(super) fn session_lifetime(issued: &Issued, session: &Session) -> Option<Dur
     Some(from_rfc3339(&issued.response.session_end)?.truncate_to_second() - session.login_time())
 }
 
-/// Fails with a clear error unless the issuer supports this scope. Otherwise, the issuer would
-/// report only that it cannot parse the request.
+/// Fails with a clear error unless the issuer supports this scope. Direct mode supports none.
 pub async fn require_scope(ctx: &TrustedContext<'_>, scope: &str) -> Result<(), Error> {
     let (info, offset) = ctx.client()?.cluster().await?;
     ctx.save_clock_offset(offset);
 
     if !info.purposes.iter().any(|supported| supported == scope) {
-        return Err(Error::IssuerTooOld(ctx.issuer.clone()));
+        return Err(Error::NoGateway(ctx.issuer.clone()));
     }
     Ok(())
 }

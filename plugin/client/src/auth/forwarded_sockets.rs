@@ -34,8 +34,7 @@ pub fn sockets(dir: &Path) -> impl Iterator<Item = (PathBuf, Metadata)> {
 pub fn client_id(socket: &Path) -> String {
     let name = socket.file_name().unwrap_or_default().to_string_lossy();
     let name = name.trim_start_matches("gatepass-");
-    // Some 0.1.0 plugins name their sockets `gatepass-CONNECTION.sock`, so use the whole remainder
-    // if there is no hyphen.
+    // A name in another form must still count as another client.
     name.split_once('-')
         .map_or(name, |(client, _)| client)
         .to_owned()

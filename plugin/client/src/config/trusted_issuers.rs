@@ -51,7 +51,7 @@ pub struct TrustedIssuer {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub logins: Vec<String>,
     /// The user's decisions on whether hosts reached with `kubectl gatepass ssh` may use this
-    /// cluster. Keyed by host and profile; some 0.1.0 plugins stored only the host.
+    /// cluster. Keyed by host and profile. A stored decision may lack the profile.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub hosts: BTreeMap<String, bool>,
 }

@@ -3,7 +3,7 @@
 
 use gatepass_api::gateway::BearerTokens;
 use gatepass_api::path;
-use gatepass_http::probe::{self, Problem};
+use gatepass_http::probe::Problem;
 
 use super::ca_change;
 use crate::config::settings::{Settings, certificates_without, normalize_certificates};
@@ -94,34 +94,27 @@ pub struct Target<'a> {
 }
 
 impl Target<'_> {
-    /// Probes the gateway. Returns `None` if the issuer is too old to support the probe.
-    pub async fn diagnose(&self, settings: &Settings) -> Result<Option<Diagnosis>, HttpError> {
+    /// Probes the gateway.
+    pub async fn diagnose(&self, settings: &Settings) -> Result<Diagnosis, HttpError> {
         let trust = settings.trust(self.issuer.certificate_authority.as_deref());
         let probe = http::probe(&self.issuer.url, self.route, trust)?;
 
-        let diagnosis = async {
-            let Some(proxy) = probe.terminating_proxy().await? else {
-                return Ok(Diagnosis::Passthrough);
-            };
-            let signer = Escaped(&proxy.signer).to_string();
-            let mut problems = Vec::new();
-            if self.bearer_tokens != BearerTokens::Always {
-                let signer = signer.clone();
-                problems.push(Problem::NoBearerTokens { signer });
-            }
-            let limit = probe
-                .token_limit(&proxy, self.token_bytes.unwrap_or(1))
-                .await?;
-            problems.extend(limit.map(Problem::TokenLimit));
-            problems.extend(probe.upgrade_problem().await?);
-            Ok(Diagnosis::Terminated { signer, problems })
+        let Some(proxy) = probe.terminating_proxy().await? else {
+            return Ok(Diagnosis::Passthrough);
         };
 
-        match diagnosis.await {
-            Ok(diagnosis) => Ok(Some(diagnosis)),
-            Err(probe::Error::Unsupported) => Ok(None),
-            Err(error) => Err(error.into()),
+        let signer = Escaped(&proxy.signer).to_string();
+        let mut problems = Vec::new();
+        if self.bearer_tokens != BearerTokens::Always {
+            let signer = signer.clone();
+            problems.push(Problem::NoBearerTokens { signer });
         }
+        let limit = probe
+            .token_limit(&proxy, self.token_bytes.unwrap_or(1))
+            .await?;
+        problems.extend(limit.map(Problem::TokenLimit));
+        problems.extend(probe.upgrade_problem().await?);
+        Ok(Diagnosis::Terminated { signer, problems })
     }
 
     /// Describes a problem and the next step for a user.
@@ -148,7 +141,7 @@ impl Target<'_> {
     /// Returns a warning for each problem that the probe finds. If the probe itself fails, returns
     /// no warnings, because the calling command does not depend on the diagnosis.
     pub async fn warnings(&self, settings: &Settings) -> Vec<String> {
-        let Ok(Some(Diagnosis::Terminated { problems, .. })) = self.diagnose(settings).await else {
+        let Ok(Diagnosis::Terminated { problems, .. }) = self.diagnose(settings).await else {
             return Vec::new();
         };
         let warning = |problem| {

@@ -40,8 +40,6 @@ pub enum LockKind {
     Sign,
     /// Being one of the processes that renew a credential. Taken before any other lock.
     Slot(u8),
-    /// Being the working renewal process of a 0.1.0 plugin that has no roster.
-    Background,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -138,7 +136,6 @@ impl Locks {
             LockKind::Issue => "issue",
             LockKind::Login => "login",
             LockKind::Sign => "sign",
-            LockKind::Background => "background",
             LockKind::Slot(slot) => &format!("slot{slot}"),
         };
         // Hash the entry name, because it contains URLs and can exceed the file name limit.

@@ -186,15 +186,10 @@ fn search<'a>(
     Ok(found)
 }
 
-/// Encodes a secret that a keyring could alter. Without a password, gnome-keyring writes secrets to
-/// a text file as they are, but unescapes them when it reads the file. A line break even makes it
-/// discard the file, with all other programs' secrets. KWallet stores only UTF-8.
+/// Encodes a secret so that no keyring alters it. Without a password, gnome-keyring writes secrets
+/// to a text file as they are, but unescapes them when it reads the file. A line break even makes
+/// it discard the file, with all other programs' secrets. KWallet stores only UTF-8.
 fn encode(secret: &[u8]) -> Secret {
-    let is_safe = |byte: &u8| byte.is_ascii_graphic() && *byte != b'\\';
-    if secret.iter().all(is_safe) && !secret.starts_with(BASE64_PREFIX) {
-        return Zeroizing::new(secret.to_vec());
-    }
-
     let encoded = Zeroizing::new(BASE64.encode(secret));
     Zeroizing::new([BASE64_PREFIX, encoded.as_bytes()].concat())
 }
@@ -202,8 +197,8 @@ fn encode(secret: &[u8]) -> Secret {
 fn decode(stored: Secret) -> Option<Secret> {
     match stored.strip_prefix(BASE64_PREFIX) {
         Some(encoded) => BASE64.decode(encoded).ok().map(Zeroizing::new),
-        // Some 0.1.0 plugins never encoded sessions. A session is one line of JSON, so a line break
-        // is a `\n` that gnome-keyring unescaped.
+        // A stored session may lack the encoding. It is one line of JSON, so a line break in it is
+        // a `\n` that gnome-keyring unescaped.
         None if stored.starts_with(b"{") => {
             let lines: Vec<_> = stored.split(|byte| *byte == b'\n').collect();
             Some(Zeroizing::new(lines.join(br"\n".as_slice())))
@@ -392,13 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn leaves_plain_session_readable_for_earlier_releases() {
-        let session = br#"{"version":1,"idpCa":""}"#;
-        assert_eq!(*encode(session), session);
-    }
-
-    #[test]
-    fn reads_secrets_of_earlier_releases() {
+    fn reads_secrets_that_are_not_encoded() {
         let read = |stored: &str| {
             String::from_utf8(decode(Zeroizing::new(stored.into())).unwrap().to_vec())
         };

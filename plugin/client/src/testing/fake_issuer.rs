@@ -143,8 +143,7 @@ pub fn fake_server_with_key(key: &KeyPair, responses: Vec<(u16, Value)>) -> Fake
             let mut tls = ServerConnection::new(config.clone()).unwrap();
             let mut stream = Stream::new(&mut tls, &mut tcp);
             let request = read_request(&mut stream).expect("the request is complete");
-            // Respond to connectivity probes with 404, as an older issuer does, without consuming a
-            // scripted response.
+            // Respond to connectivity probes with 404, without consuming a scripted response.
             let (status, body) = if request.path == probe::PATH {
                 problem(404, "not_found", "")
             } else {

@@ -50,17 +50,11 @@ pub(crate) fn for_code(code: &Code) -> (&'static str, &'static str) {
         "try again in a minute; if that does not help, send this message to your platform team";
 
     match code {
-        Code::MalformedRequest | Code::MalformedCsr | Code::BadCsrSignature => {
-            (NOT_UNDERSTOOD, UPDATE)
-        }
-        // An issuer before 0.5.0 refuses a P-384 session key with the first code, and a P-384
-        // credential key with the second.
-        Code::MalformedProof | Code::WeakKey => (
-            NOT_UNDERSTOOD,
-            "if the issuer is older than 0.5.0, ask your platform team to upgrade it, or install \
-             kubectl-gatepass 0.5.0 and log in again. Otherwise, update kubectl-gatepass; if that \
-             does not help, send this message to your platform team",
-        ),
+        Code::MalformedRequest
+        | Code::MalformedProof
+        | Code::MalformedCsr
+        | Code::BadCsrSignature
+        | Code::WeakKey => (NOT_UNDERSTOOD, UPDATE),
         Code::NotFound | Code::MethodNotAllowed | Code::UnsupportedMediaType => (
             "the issuer does not support this request",
             "check the issuer's URL; if it is correct, update kubectl-gatepass",
@@ -149,14 +143,6 @@ pub(crate) fn for_code(code: &Code) -> (&'static str, &'static str) {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn refusal_of_a_p384_key_names_an_old_issuer() {
-        for code in [Code::MalformedProof, Code::WeakKey] {
-            let (_, hint) = for_code(&code);
-            assert!(hint.contains("issuer is older than 0.5.0"), "{hint}");
-        }
-    }
 
     #[test]
     fn every_known_code_has_an_explanation() {

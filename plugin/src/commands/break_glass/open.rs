@@ -256,7 +256,7 @@ fn probe<'a>(
 }
 
 fn parse_reason(input: &str) -> Result<Reason, BreakGlassError> {
-    // Holders with an earlier release reject a request that contains a joiner.
+    // Holders reject a request that contains a joiner.
     let input = input.replace(gatepass_escape::JOINERS, "");
 
     // Collapse repeated spaces, and trim leading and trailing ones.

@@ -6,6 +6,7 @@ use std::io::Write;
 use gatepass_break_glass::kit::Kit;
 use gatepass_break_glass::request::format_time;
 use gatepass_client::error::Error;
+use gatepass_client::os::paths::Paths;
 use gatepass_client::os::runtime::block_on;
 use gatepass_client::text::escape::{self, Escaped};
 use gatepass_terminal::{Screen, Tone};
@@ -20,7 +21,7 @@ use crate::error::ChecksFailed;
 use crate::output;
 use crate::readiness::check_online;
 
-/// Prints the kits, the emergency sessions, and the holders who are due for a drill.
+/// Prints the kits, their holders' last drills, and the emergency sessions.
 pub(super) fn status(
     args: &KitStatusArgs,
     ctx: &BreakGlassContext<'_>,
@@ -56,7 +57,7 @@ pub(super) fn status(
         writeln!(
             out,
             "{}",
-            render_text(&kit_statuses, &sessions, now).trim_end()
+            render_text(&kit_statuses, &sessions, ctx.paths, now).trim_end()
         )
     })?;
 
@@ -96,6 +97,7 @@ fn colored_label(severity: Severity) -> String {
 fn render_text(
     kit_statuses: &[KitHealth],
     sessions: &EmergencySessions,
+    paths: &Paths,
     now: OffsetDateTime,
 ) -> String {
     let mut lines = Vec::new();
@@ -139,7 +141,7 @@ fn render_text(
                 lines.push(format!("    {:<12} {last_drill}", name.as_str()));
             }
         }
-        for finding in health.findings(now) {
+        for finding in health.findings_for_report(paths, now) {
             lines.push(format!(
                 "  {} {}",
                 colored_label(finding.severity),

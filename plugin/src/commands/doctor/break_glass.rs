@@ -36,7 +36,7 @@ pub(super) fn check(
     }
 
     for health in kit_statuses {
-        let findings = health.findings_for_doctor(paths, now);
+        let findings = health.findings_for_report(paths, now);
         if let Ok(kit) = &health.kit {
             match health.readiness.missing_context.clone() {
                 Some(problem) => {

@@ -42,10 +42,10 @@ pub(super) async fn check(
 
     let diagnosis = target.diagnose(settings);
     let result = match tokio::time::timeout(PROBE_TIMEOUT, diagnosis).await {
-        Ok(Ok(Some(Diagnosis::Passthrough))) => {
+        Ok(Ok(Diagnosis::Passthrough)) => {
             CheckResult::ok(CHECK, format!("{url}: no proxy terminates or inspects TLS"))
         }
-        Ok(Ok(Some(Diagnosis::Terminated { signer, problems }))) if problems.is_empty() => {
+        Ok(Ok(Diagnosis::Terminated { signer, problems })) if problems.is_empty() => {
             CheckResult::ok(
                 CHECK,
                 format!(
@@ -55,7 +55,7 @@ pub(super) async fn check(
                 ),
             )
         }
-        Ok(Ok(Some(Diagnosis::Terminated { problems, .. }))) => {
+        Ok(Ok(Diagnosis::Terminated { problems, .. })) => {
             let to_result = |problem: &Problem| {
                 let (message, hint) = target.explain(problem);
                 if matches!(problem, Problem::WebSocketDropped) {
@@ -66,7 +66,6 @@ pub(super) async fn check(
             };
             return problems.iter().map(to_result).collect();
         }
-        Ok(Ok(None)) => unknown("the issuer's version does not support this check", None),
         Ok(Err(error)) => unknown(
             &error.to_string(),
             Some("try again; if that does not help, tell your platform team"),

@@ -74,15 +74,6 @@ pub(super) async fn revoke_everywhere(
                 revoked_clusters.push(trusted.cluster_name.clone());
                 continue;
             }
-            Ok(Err(Error::Issuer(IssuerError::LogoutUnsupported(_)))) => {
-                ctx.footnotes.say(&format!(
-                    "kubectl-gatepass: the issuer {} does not support logout, so its credentials \
-                     remain valid for a few minutes until they expire; nothing on this machine can \
-                     renew them",
-                    trusted.url
-                ));
-                continue;
-            }
             Ok(Err(error)) => error.to_string(),
             Err(_) => format!("it did not respond within {} s", request_timeout.as_secs()),
         };

@@ -26,7 +26,7 @@ pub(super) enum TokenOutcome {
 }
 
 impl Summary {
-    /// One line for each fact on a screen, and a single line otherwise.
+    /// One line for each fact, wrapped on a screen.
     pub(super) fn message(self, session: &str, screen: Option<Screen>) -> String {
         let (extent, token_fact) = match self.refresh_token {
             TokenOutcome::Absent => ("", None),
@@ -45,9 +45,10 @@ impl Summary {
             facts.push(format!("the session is revoked in these clusters: {names}"));
         }
 
+        let message = facts.join("\n  ");
         match screen {
-            Some(screen) => screen.wrap(&facts.join("\n  "), 4),
-            None => facts.join("; "),
+            Some(screen) => screen.wrap(&message, 4),
+            None => message,
         }
     }
 }

@@ -180,7 +180,7 @@ fn revokes_session_only_where_it_was_used() {
         output.contains("revoked in these clusters: with-credential, with-login"),
         "{output}"
     );
-    assert_eq!(output.lines().count(), 1, "{output}");
+    assert_eq!(output.lines().count(), 2, "{output}");
 
     for (fake, cluster) in [
         (with_login, "id-of-with-login"),
@@ -292,13 +292,13 @@ fn maps_issuer_response_to_outcome() {
     for (response, should_fail, expected) in [
         (
             problem(404, "not_found", now),
-            false,
-            "does not support logout",
+            true,
+            "the session was not revoked",
         ),
         (
             problem(405, "method_not_allowed", now),
-            false,
-            "does not support logout",
+            true,
+            "the session was not revoked",
         ),
         (
             problem(403, "revoked", now),

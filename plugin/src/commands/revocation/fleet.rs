@@ -18,7 +18,6 @@ use gatepass_api::revocation::verdict::{
 use gatepass_api::revocation::{Revocation, Target, UNKNOWN_NAME};
 use gatepass_client::error::{Error, with_hint};
 use gatepass_escape::Escaped;
-use gatepass_terminal::Screen;
 pub use list::revocations;
 use reqwest::{Method, StatusCode};
 use serde::{Deserialize as _, Serialize};
@@ -145,12 +144,9 @@ pub fn revoke(
     }
 
     if result.is_ok() && !command.dry_run && output == OutputFormat::Text {
-        let notes = report::remaining_access(&targets, command.block).join(" ");
         let verdict = "The revocation is in effect in every cluster above.";
-        system.ui.say(&match Screen::stderr() {
-            Some(_) => summary::describe(verdict, command, &targets, &revocations[0], &[]),
-            None => format!("{verdict} {notes}"),
-        });
+        let summary = summary::describe(verdict, command, &targets, &revocations[0], &[]);
+        system.ui.say(&summary);
     }
     result
 }

@@ -1,4 +1,4 @@
-//! What a successful `revoke` says at a terminal: the result, and then one fact to a line.
+//! What a successful `revoke` says: the result, and then one fact to a line.
 
 use gatepass_api::revocation::{Revocation, Target};
 use gatepass_client::os::clock::from_rfc3339;

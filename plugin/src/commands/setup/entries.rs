@@ -59,13 +59,9 @@ pub(super) fn entries(
     }}]);
 
     let mut entries = entries_with_issuer(&names.cluster, &cluster, program, &trusted.url);
-    // Add `--gateway` only if the issuer already accepts a certificate alone. Otherwise, during a
-    // later upgrade, a client library could get only a certificate from a new replica, and the old
-    // replicas would reject it without the token.
-    let accepts_certificate_alone =
-        (discovery.gateway.as_ref()).is_some_and(|gateway| gateway.certificate_alone);
+    let is_gateway = discovery.gateway.is_some() && cluster["server"] == trusted.url;
     if let Some(args) = entries["users"][0]["user"]["exec"]["args"].as_array_mut() {
-        if accepts_certificate_alone && cluster["server"] == trusted.url {
+        if is_gateway {
             args.push(GATEWAY_FLAG.into());
         }
         if let Some(profile) = profile_argument(old_user) {

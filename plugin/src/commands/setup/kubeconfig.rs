@@ -374,9 +374,8 @@ fn generated_user(context: &Value) -> Option<&str> {
         .filter(|name| name.starts_with(USER))
 }
 
-/// Whether this is the unmodified legacy user entry that some 0.1.0 plugins shared among all
-/// clusters. An entry with additions, such as `as`, is excluded, because replacing it would lose
-/// them.
+/// Whether this is the unmodified user entry that a stored kubeconfig may share among all clusters.
+/// An entry with additions, such as `as`, is excluded, because replacing it would lose them.
 pub(super) fn is_legacy_user(user: &Value) -> bool {
     user.as_object().is_some_and(|members| members.len() == 1)
         && exec_args(user) == Some(vec!["get-credential"])

@@ -630,7 +630,7 @@ fn enable_gateway(info: &mut Value) {
     info["gateway"] = json!({"certificateAlone": true});
 }
 
-/// The kubeconfig that earlier versions wrote, with one user for all clusters.
+/// A stored kubeconfig with one user for all clusters.
 fn legacy_kubeconfig(issuer: &str) -> Value {
     let cluster = json!({
         "server": issuer,
@@ -640,12 +640,10 @@ fn legacy_kubeconfig(issuer: &str) -> Value {
 }
 
 #[tokio::test]
-async fn adds_gateway_flag_if_gateway_accepts_certificates() {
-    let old_gateway = |info: &mut Value| info["apiServer"]["url"] = OWN_URL.into();
+async fn adds_gateway_flag_only_for_a_gateway() {
     let direct_mode = |info: &mut Value| info["gateway"] = json!({"certificateAlone": true});
-    let changes: [(fn(&mut Value), _); 3] = [
+    let changes: [(fn(&mut Value), _); 2] = [
         (enable_gateway, json!("--gateway")),
-        (old_gateway, Value::Null),
         (direct_mode, Value::Null),
     ];
     for (change, flag) in changes {

@@ -103,13 +103,7 @@ pub async fn send<T: DeserializeOwned>(
         },
     };
 
-    let response = ctx.client()?.sudo(&issuer_request).await;
-    response.map_err(|error| match error.code() {
-        // The issuer advertises `sudo`, but during an upgrade this call can reach a replica that
-        // lacks the endpoint.
-        Some(Code::NotFound) => Error::IssuerTooOld(ctx.issuer.clone()),
-        _ => error.into(),
-    })
+    Ok(ctx.client()?.sudo(&issuer_request).await?)
 }
 
 /// Drops the generic hint from `sudo` refusals. The issuer's message already says what to do, and

@@ -333,18 +333,8 @@ impl GatewayCredential {
 
 impl Login {
     /// Compares the times of the claims first, because an idle machine may renew with an older ID
-    /// token than another machine has used. The expiry is the last resort, because lifetimes vary.
+    /// token than another machine has used.
     fn is_older_than(&self, other: &Self) -> bool {
-        if let (Some(own_time), Some(other_time)) = (self.claims_time, other.claims_time)
-            && own_time != other_time
-        {
-            return own_time < other_time;
-        }
-
-        if let (Some(own_time), Some(other_time)) = (self.issued, other.issued) {
-            return own_time < other_time;
-        }
-
-        self.not_after < other.not_after
+        (self.claims_time, self.issued) < (other.claims_time, other.issued)
     }
 }

@@ -42,8 +42,8 @@ struct IssuanceContext {
     bound: bool,
     is_workload: bool,
     extra: BTreeMap<String, Vec<String>>,
-    issued: Option<Timestamp>,
-    claims_time: Option<Timestamp>,
+    issued: Timestamp,
+    claims_time: Timestamp,
     /// The JSON name must remain `lent`. During an upgrade, a replica that knows only that name
     /// would otherwise treat the credential as unscoped.
     #[serde(rename = "lent")]
@@ -170,8 +170,8 @@ impl ApprovedCertificate {
             bound: self.is_bound(),
             is_workload: self.is_workload(),
             extra: self.identity().extra().clone(),
-            issued: Some(self.issued_at),
-            claims_time: Some(self.claims_time),
+            issued: self.issued_at,
+            claims_time: self.claims_time,
             scope: self.scope.clone(),
         };
         Some(serde_json::to_string(&context).expect("the value serializes to JSON"))

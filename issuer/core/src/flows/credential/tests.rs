@@ -131,6 +131,8 @@ pub(super) fn context_json(scope: serde_json::Value) -> String {
         "bound": true,
         "isWorkload": false,
         "extra": {},
+        "issued": 1_790_000_000,
+        "claimsTime": 1_790_000_000,
         "lent": scope,
     })
     .to_string()
@@ -410,6 +412,9 @@ fn mac_token(cluster: &Cluster) -> String {
         "marker": marker,
         "credentialId": "",
         "bound": true,
+        "isWorkload": false,
+        "issued": 1_790_000_000,
+        "claimsTime": 1_790_000_000,
         "key": "old",
     });
     cluster.encode_with_mac(MacDomain::GatewayToken, &claims)
@@ -445,12 +450,12 @@ fn denies_open_requests_once_their_scope_expires() {
 #[test]
 fn orders_credentials_by_issue_time() {
     let long_lived = changed(|_, login| {
-        (login.issued, login.not_after) = (Some(NOW.add_seconds(-60)), NOW.add_seconds(3600))
+        (login.issued, login.not_after) = (NOW.add_seconds(-60), NOW.add_seconds(3600))
     });
-    let reduced = changed(|user, login| (user.groups, login.issued) = (Vec::new(), Some(NOW)));
+    let reduced = changed(|user, login| (user.groups, login.issued) = (Vec::new(), NOW));
     let extended = changed(|user, login| {
         user.groups.push("new".into());
-        login.issued = Some(NOW);
+        login.issued = NOW;
     });
     assert!(long_lived.has_lost_permissions(&reduced));
     assert!(!extended.has_lost_permissions(&long_lived));
@@ -462,25 +467,20 @@ fn orders_credentials_by_issue_time() {
 
 #[test]
 fn id_token_orders_credentials_before_issue_time() {
-    let credential = |groups: &[&str], claims_time: Option<i64>, issued| {
+    let credential = |groups: &[&str], claims_time, issued| {
         changed(|user, login| {
             user.groups = groups.iter().map(|&group| group.into()).collect();
-            login.claims_time = claims_time.map(|seconds| NOW.add_seconds(seconds));
-            login.issued = Some(NOW.add_seconds(issued));
+            login.claims_time = NOW.add_seconds(claims_time);
+            login.issued = NOW.add_seconds(issued);
         })
     };
-    let opened = credential(&["oncall"], Some(10), 20);
-    for (claims_time, issued, has_lost) in [
-        (Some(0), 30, false),
-        (Some(15), 15, true),
-        (Some(10), 30, true),
-        (None, 30, true),
-    ] {
+    let opened = credential(&["oncall"], 10, 20);
+    for (claims_time, issued, has_lost) in [(0, 30, false), (15, 15, true), (10, 30, true)] {
         let other = credential(&[], claims_time, issued);
         assert_eq!(
             opened.has_lost_permissions(&other),
             has_lost,
-            "{claims_time:?}"
+            "{claims_time}"
         );
     }
 }

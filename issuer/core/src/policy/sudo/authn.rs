@@ -12,7 +12,7 @@ use crate::token::id_token::Claims;
 use crate::token::id_token::claims::numeric_date;
 
 /// An [`AuthnContext`] is stored as one of the user's groups, with this prefix. A new field would
-/// not work, because 0.1.0 replicas reject unknown fields, whereas they preserve groups. The
+/// not work during a rollout, because replicas ignore a request that has an unknown field. The
 /// request's MAC covers the groups, and no claim can map to a `gatepass:` group.
 const GROUP_PREFIX: &str = "gatepass:authn:";
 
@@ -63,7 +63,7 @@ impl AuthnContext {
         user
     }
 
-    /// The context in a stored user record; `None` if a 0.1.0 replica stored the user without one.
+    /// The context in a stored user record; `None` if the record has none.
     pub(super) fn stored_in(user: &UserSession) -> Option<Self> {
         let json = user
             .groups

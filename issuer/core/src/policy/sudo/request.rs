@@ -225,7 +225,7 @@ impl RoleRequest {
         self.0.approvals.iter().filter(move |approver| {
             let is_eligible = approver.is_in_any(&role.approval.by);
             let has_trusted_provider =
-                AuthnContext::stored_in(approver).is_none_or(|login| login.is_trusted_by(policy));
+                AuthnContext::stored_in(approver).is_some_and(|login| login.is_trusted_by(policy));
             let is_revoked = approver
                 .issuance_denial(&approver.session, view, now)
                 .is_some();
@@ -383,12 +383,12 @@ mod tests {
     }
 
     #[test]
-    fn unrecorded_login_meets_max_age_but_not_acr() {
+    fn unrecorded_login_meets_no_rule() {
         let object: Value = serde_json::from_str(include_str!("first.json")).unwrap();
         let requester = RequestSpec::deserialize(&object["spec"]).unwrap().asker;
-        for (acr, expected) in [(vec![], true), (vec!["phr".into()], false)] {
-            let max_age = Some(300);
-            assert_eq!(StepUpRule { acr, max_age }.was_met_by(&requester), expected);
+        for max_age in [None, Some(300)] {
+            let acr = Vec::new();
+            assert!(!StepUpRule { acr, max_age }.was_met_by(&requester));
         }
     }
 

@@ -138,13 +138,7 @@ impl StepUpRule {
 
     /// Whether the login recorded for a user in a request meets this rule.
     pub(super) fn was_met_by(&self, user: &UserSession) -> bool {
-        match AuthnContext::stored_in(user) {
-            Some(login) => self.check(&login).is_ok(),
-            // Some 0.1.0 replicas do not record the login. Assume that it was recent enough,
-            // because nearly every role limits the age and all requests would otherwise fail during
-            // an upgrade. Never assume that it used a second factor.
-            None => self.acr.is_empty(),
-        }
+        AuthnContext::stored_in(user).is_some_and(|login| self.check(&login).is_ok())
     }
 }
 

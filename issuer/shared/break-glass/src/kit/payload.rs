@@ -152,8 +152,8 @@ pub fn check_cluster(cluster: &str, server: Option<&Server>) -> Result<(), KitEr
         }
     }
 
-    // Some 0.1.0 plugins reject a kit whose issuer and server URLs are equal, so holders who run
-    // them could not approve requests.
+    // The format forbids this. Holders verify each kit with their own plugin, so relaxing the rule
+    // could leave a kit without a quorum.
     if let Some(issuer) = &server.issuer
         && issuer.trim_end_matches('/') == server.url.trim_end_matches('/')
     {

@@ -80,8 +80,8 @@ impl DroppedKeysRecord {
     /// Adds the ConfigMap to the local copy, and returns that.
     pub(super) async fn load(&self) -> Result<DroppedKeys, SecretError> {
         match self.fetch().await {
-            // The Role of an earlier chart lacks this permission, and the issuer must still start
-            // with it.
+            // With a damaged Role, a replica must still start, and must still give up stolen keys
+            // after an emergency rotation.
             Err(kube::Error::Api(status)) if status.code == 403 => {
                 self.permission_warning.call_once(|| {
                     tracing::warn!(

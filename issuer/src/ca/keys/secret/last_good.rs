@@ -43,7 +43,7 @@ impl SavedSet {
 }
 
 pub(crate) enum LastGoodError {
-    /// The Secret is missing or forbidden, as with an earlier chart.
+    /// The Secret is missing or forbidden, as it may be without the chart.
     NotInstalled,
     /// The Secret may hold keys.
     RequestFailed,

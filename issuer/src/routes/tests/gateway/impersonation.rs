@@ -222,7 +222,7 @@ async fn reviews_service_account_without_impersonating() {
         assert_eq!(status, 403, "{username}: {body}");
     }
 
-    // An older installation lacks the permission to create SubjectAccessReviews.
+    // A changed role may lack the permission to create SubjectAccessReviews.
     let fixture = GatewayFixture::with_api_routes(|_| {
         authorizing_api_server(is_allowed)
             .route(SUBJECT_ACCESS_REVIEWS, post(async || StatusCode::FORBIDDEN))

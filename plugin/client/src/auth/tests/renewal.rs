@@ -257,7 +257,7 @@ async fn requires_scope_that_issuer_lists() {
     assert!(require_scope(&ctx, "read").await.is_ok());
     assert!(matches!(
         require_scope(&ctx, "sudo").await,
-        Err(Error::IssuerTooOld(_))
+        Err(Error::NoGateway(_))
     ));
 }
 

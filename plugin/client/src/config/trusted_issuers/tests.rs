@@ -90,7 +90,7 @@ fn refresh_uses_ca_trusted_at_login() {
             Some("the login's"),
         ),
         (Some(LoginCa::System), None),
-        // A session stored by an earlier version has no CA, so the pinned CA is used.
+        // If a stored session has no CA, the pinned CA is used.
         (None, Some("another issuer's")),
     ] {
         let ca = idp.ca_for_session(login_ca.as_ref(), &settings).unwrap();

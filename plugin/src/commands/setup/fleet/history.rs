@@ -26,9 +26,8 @@ type Fleets = BTreeMap<String, BTreeMap<String, Record>>;
 struct Record {
     #[serde(flatten)]
     pins: Pins,
-    /// Whether the user accepted the pins for exactly the source under which they are stored. Some
-    /// 0.1.0 plugins stored the records of all URLs that differ only in the query under the first
-    /// of those URLs.
+    /// Whether the user accepted the pins for exactly the source under which they are stored. If
+    /// not, the record may be that of any URL that differs from this source only in the query.
     #[serde(default)]
     exact_source: bool,
 }
@@ -116,7 +115,7 @@ mod tests {
 
     use super::*;
 
-    /// Written by a 0.1.0 plugin that ignored the query, after it set up `?ref=staging` and then
+    /// A stored history without exact sources, after `setup` of `?ref=staging` and then of
     /// `?ref=prod`. The staging fleet's key holds the pins of prod.
     const SHARED_HISTORY: &str = include_str!("history/shared.json");
 

@@ -176,7 +176,7 @@ fn fingerprint(ca: Option<&str>) -> String {
     format_fingerprint(&blocks, ca)
 }
 
-/// The fingerprint that earlier versions recorded in the history. It depends on the bundle's order.
+/// The fingerprint that a stored history may have instead. It depends on the bundle's order.
 fn legacy_fingerprint(ca: &str) -> String {
     format_fingerprint(pem::parse(ca).ok().as_slice(), ca)
 }

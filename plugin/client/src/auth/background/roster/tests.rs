@@ -1,7 +1,3 @@
-use std::fs;
-
-use serde_json::json;
-
 use super::*;
 use crate::auth::background::state;
 use crate::auth::streams::Failure;
@@ -168,19 +164,4 @@ fn state_shows_failure_only_if_no_process_works() {
             }
         ))
     );
-}
-
-#[test]
-fn state_shows_legacy_process_without_roster() {
-    let home = home();
-    let lock = roster(&home)
-        .locks()
-        .try_acquire(&ENTRY, LockKind::Background);
-    let dir = home.store.metadata_dir();
-    let records = json!({ENTRY.key(&dir): {"pid": 7, "openRequests": 2}});
-    fs::write(dir.join("renewals.json"), records.to_string()).unwrap();
-    assert_eq!(state(&home.store, &ENTRY).unwrap().pid, Some(7));
-
-    drop(lock);
-    assert_eq!(state(&home.store, &ENTRY), None);
 }
