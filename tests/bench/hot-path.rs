@@ -5,7 +5,9 @@
 //! ratios are meaningful. Copy all builds just before you compare them, because a file that was
 //! just written can start a millisecond sooner.
 //!
-//! It also counts each program's D-Bus calls, of which a cached credential needs none.
+//! Each build runs at a gateway with default settings, where it starts a background process, and at
+//! one that requires no renewals. The benchmark also reports that process's memory, and counts each
+//! program's D-Bus calls, of which a cached credential needs none.
 
 use std::path::Path;
 use std::process::{Command, ExitCode, Stdio};
@@ -20,8 +22,9 @@ use harness::net::http::free_port;
 use harness::net::line::{Line, Speed};
 use harness::rounds::{alternate, quartiles};
 use harness::system::paths::{binary, kubelogin, programs_from_env};
+use harness::system::process::anonymous_memory;
 use harness::system::test_dirs::TestDirs;
-use serde_json::json;
+use serde_json::{Value, json};
 
 static DIRS: TestDirs = TestDirs::new("hot-path");
 const CACHED_TABLE_DURATION: Duration = Duration::from_secs(15);
@@ -33,16 +36,13 @@ const GATEPASS: &str = "Gatepass";
 
 struct Servers {
     idp: Idp,
-    issuer: Issuer,
+    gateway: Issuer,
+    gateway_without_renewals: Issuer,
 }
 
 impl Servers {
     fn on_loopback() -> Self {
-        let idp = Idp::start(&DIRS.dir("idp"));
-        let issuer = IssuerSetup::init(&DIRS.dir("issuer"), "bench", &idp)
-            .for_cluster(DIRS.shared_cluster())
-            .serve();
-        Self { idp, issuer }
+        Self::start("local", Idp::start(&DIRS.dir("idp")), |_| {})
     }
 
     fn distant() -> Self {
@@ -50,12 +50,37 @@ impl Servers {
         let port = free_port();
         let idp = Idp::start_behind(&DIRS.dir("distant-idp"), &distant_url(port), port);
 
-        let setup = IssuerSetup::init(&DIRS.dir("distant-issuer"), "distant", &idp);
-        let direct_url = reqwest::Url::parse(&setup.direct_url()).expect("a valid URL");
-        let url = distant_url(direct_url.port().expect("a port"));
-        setup.edit(|config| config["cluster"]["url"] = url.into());
-        let issuer = setup.for_cluster(DIRS.shared_cluster()).serve();
-        Self { idp, issuer }
+        Self::start("distant", idp, |setup| {
+            let direct_url = reqwest::Url::parse(&setup.direct_url()).expect("a valid URL");
+            let url = distant_url(direct_url.port().expect("a port"));
+            setup.edit(|config| config["cluster"]["url"] = url.into());
+        })
+    }
+
+    fn start(name: &'static str, idp: Idp, configure: impl Fn(&IssuerSetup)) -> Self {
+        let dir = DIRS.dir(name);
+        let serve = |subdirectory: &str, gateway: Value| {
+            let setup = IssuerSetup::init(&dir.join(subdirectory), name, &idp);
+            setup.edit(|config| config["gateway"] = gateway);
+            configure(&setup);
+            setup.for_cluster(DIRS.shared_cluster()).serve()
+        };
+
+        Self {
+            gateway: serve("default", json!({})),
+            gateway_without_renewals: serve(
+                "without-renewals",
+                json!({"streams": {"requireRenewal": false}}),
+            ),
+            idp,
+        }
+    }
+
+    fn issuer_of(&self, program: Program) -> &Issuer {
+        match program {
+            Program::GatepassWithoutRenewals => &self.gateway_without_renewals,
+            _ => &self.gateway,
+        }
     }
 }
 
@@ -73,6 +98,7 @@ enum Program {
     /// `kubectl-gatepass version`, for the cost of starting the plugin.
     Version,
     Gatepass,
+    GatepassWithoutRenewals,
     /// The redirect URI is part of kubelogin's cache key, so its port must not change.
     Kubelogin {
         storage: &'static str,
@@ -107,10 +133,11 @@ fn cached_credential(servers: &Servers) -> io::Result<()> {
     ];
     subjects.extend(logged_in_plugins(&dir, servers)?);
 
+    // The background process contacts the other gateway.
     let connections = || {
         (
             servers.idp.stats().connections(),
-            servers.issuer.connections(),
+            servers.gateway_without_renewals.connections(),
         )
     };
     let before = connections();
@@ -124,6 +151,7 @@ fn cached_credential(servers: &Servers) -> io::Result<()> {
     );
 
     print_table("Cached credential", &subjects, &rounds)?;
+    print_background_memory(&subjects)?;
     print_bus_calls(&subjects, |subject| milliseconds(subject.command(servers)))
 }
 
@@ -158,10 +186,15 @@ fn logged_in_plugins(dir: &Path, servers: &Servers) -> io::Result<Vec<Subject>> 
     builds.extend(programs_from_env("PLUGINS").map(|path| (path.display().to_string(), path)));
 
     let mut subjects = vec![kubelogin_with("disk")?];
-    for (number, (name, path)) in builds.iter().enumerate() {
-        let dir = dir.join(format!("gatepass-{number}"));
-        let subject = Subject::new(name, Program::Gatepass, &dir, servers);
-        subjects.push(subject.install("kubectl-gatepass", path)?);
+    for (name, path) in &builds {
+        for (program, suffix) in [
+            (Program::Gatepass, ""),
+            (Program::GatepassWithoutRenewals, ", requireRenewal off"),
+        ] {
+            let dir = dir.join(format!("gatepass-{}", subjects.len()));
+            let subject = Subject::new(&format!("{name}{suffix}"), program, &dir, servers);
+            subjects.push(subject.install("kubectl-gatepass", path)?);
+        }
     }
     if Store::best() == Store::SecretService {
         subjects.push(kubelogin_with("keyring")?);
@@ -178,7 +211,7 @@ impl Subject {
     fn new(name: &str, program: Program, dir: &Path, servers: &Servers) -> Self {
         let machine = Machine::new(dir, "alice", &servers.idp);
         machine.configure(|config| config["log"] = "warn".into());
-        machine.trust_issuer(&servers.issuer);
+        machine.trust_issuer(servers.issuer_of(program));
 
         Self {
             name: name.to_owned(),
@@ -203,9 +236,9 @@ impl Subject {
                 command.arg("version");
                 command
             }
-            Program::Gatepass => self
+            Program::Gatepass | Program::GatepassWithoutRenewals => self
                 .machine
-                .get_credential_command_from_client_go(&servers.issuer),
+                .get_credential_command_from_client_go(servers.issuer_of(self.program)),
             Program::Kubelogin { storage, port } => self.get_token(&servers.idp, storage, port),
         }
     }
@@ -232,7 +265,7 @@ impl Subject {
     }
 
     fn time_renewal(&self, servers: &Servers) -> f64 {
-        let is_gatepass = self.program == Program::Gatepass;
+        let is_gatepass = !matches!(self.program, Program::Kubelogin { .. });
         let mut command = self.command(servers);
         if is_gatepass {
             self.machine.forget_credential();
@@ -245,7 +278,7 @@ impl Subject {
             (
                 stats.logins(),
                 stats.refreshes(),
-                servers.issuer.issued_count(),
+                servers.issuer_of(self.program).issued_count(),
             )
         };
         let (logins, refreshes, certificates) = counts();
@@ -291,6 +324,17 @@ fn print_table(title: &str, subjects: &[Subject], rounds: &[Vec<f64>]) -> io::Re
         let time = cell(quartiles(rounds, |round| round[index]));
         let ratio = cell(quartiles(rounds, |round| round[gatepass] / round[index]));
         print_line(format!("{time:>24}{ratio:>24}  {name}"))?;
+    }
+    Ok(())
+}
+
+fn print_background_memory(subjects: &[Subject]) -> io::Result<()> {
+    print_line(format!("{:>48}", "KB of the background process"))?;
+    for Subject { name, machine, .. } in subjects {
+        let pids = machine.renewal_pids();
+        for kilobytes in pids.iter().filter_map(|pid| anonymous_memory(pid)) {
+            print_line(format!("{kilobytes:>48}  {name}"))?;
+        }
     }
     Ok(())
 }

@@ -10,19 +10,14 @@ use serde_json::json;
 
 use crate::comparison::{print_heading, print_row};
 use crate::endpoint::Endpoint;
-use crate::{PODS, elapsed_seconds, start_replicas};
+use crate::{PODS, WRITE_PATH, allow_writes, elapsed_seconds, start_replicas};
 
 const SPEED: Speed = Speed::with_round_trip(Duration::from_millis(100));
-/// A dry run sends the same bytes as a write, and leaves etcd the same for every round.
-const WRITE_PATH: &str = "/api/v1/namespaces/default/configmaps?dryRun=All";
 
 pub(crate) fn requests(world: &World) -> io::Result<()> {
     world.cluster.add_pods(0..1000, 10_000);
     world.cluster.add_pod("small", 10_000);
-    let binding = "create clusterrolebinding writer --clusterrole=cluster-admin --user=alice";
-    world
-        .cluster
-        .admin_ok(&binding.split(' ').collect::<Vec<_>>());
+    allow_writes(world);
 
     let gateway = Endpoint::through_gateway(world, &world.machine_via_gateway("alice"));
     let direct = connect(&Endpoint::direct(world, &gateway));

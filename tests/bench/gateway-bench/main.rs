@@ -2,6 +2,7 @@
 //! [`PARTS`]. `ISSUERS=program:program` adds other builds of the issuer, and `GATEWAYS` adds other
 //! gateways: see [`proxies`].
 
+mod builds;
 mod cgroup;
 mod comparison;
 mod cost;
@@ -28,12 +29,14 @@ use serde_json::json;
 type Part = fn(&World) -> io::Result<()>;
 
 /// Each part gets its own API server and issuer.
-const PARTS: [(&str, Part); 13] = [
+const PARTS: [(&str, Part); 15] = [
     ("beside", comparison::direct_access_and_proxies),
     ("distant", distant::requests),
     ("streaming", cost::streaming),
     ("cpu", cost::cpu_time),
     ("h2load", cost::under_h2load),
+    ("writes", builds::audited_writes),
+    ("instructions", builds::instructions),
     ("neighbors", neighbors::latency),
     ("idle", comparison::idle_watches),
     ("pods", scaling::pods),
@@ -44,6 +47,8 @@ const PARTS: [(&str, Part); 13] = [
     ("vpn-drop", vpn_drop::measure),
 ];
 const PODS: &str = "/api/v1/namespaces/default/pods";
+/// A dry run sends the same bytes as a write, and leaves etcd the same for every round.
+const WRITE_PATH: &str = "/api/v1/namespaces/default/configmaps?dryRun=All";
 static DIRS: TestDirs = TestDirs::new("gateway-bench");
 
 fn main() -> ExitCode {
@@ -83,6 +88,13 @@ fn start_replicas(world: &World) -> Vec<(String, Replica)> {
         replicas.push((name, replica));
     }
     replicas
+}
+
+fn allow_writes(world: &World) {
+    let binding = "create clusterrolebinding writer --clusterrole=cluster-admin --user=alice";
+    world
+        .cluster
+        .admin_ok(&binding.split(' ').collect::<Vec<_>>());
 }
 
 fn elapsed_seconds<T>(work: impl FnOnce() -> T) -> f64 {

@@ -63,7 +63,8 @@ fn cluster_role(cluster: &Cluster, name: &str) -> Value {
     serde_json::from_str(&cluster.admin_ok(&["get", "clusterrole", name, "-ojson"])).expect("JSON")
 }
 
-/// A dedicated Kubernetes 1.37 API server and an identity provider, for testing a gateway.
+/// A dedicated API server of Kubernetes 1.37 or later and an identity provider, for testing a
+/// gateway.
 struct Fixture {
     idp: Idp,
     cluster: Cluster,
@@ -75,10 +76,8 @@ impl Fixture {
         let dir = DIRS.dir(name);
         let cluster = Cluster::start_with(&dir.join("cluster"), flags);
         let version = cluster.admin_ok(&["get", "--raw=/version"]);
-        assert!(
-            version.contains("\"v1.37."),
-            "needs Kubernetes 1.37: {version}"
-        );
+        let minor = version.split_once("\"v1.").expect(&version).1;
+        assert!(minor >= "37", "needs Kubernetes 1.37 or later: {version}");
         cluster.allow_list_pods("dev");
         let idp = Idp::start(&dir.join("idp"));
         Self { idp, cluster, dir }

@@ -407,10 +407,11 @@ impl Machine {
         command
     }
 
-    /// Like `get_credential_command`, in the exact encoding by which the plugin recognizes
-    /// client-go. The plugin then also records the call, to detect a rejected credential.
+    /// Like `get_credential_command_at_gateway`, in the exact encoding by which the plugin
+    /// recognizes client-go. The plugin then also records the call, to detect a rejected
+    /// credential.
     pub fn get_credential_command_from_client_go(&self, issuer: &Issuer) -> Command {
-        let mut command = self.get_credential_command(issuer);
+        let mut command = self.get_credential_command_at_gateway(issuer);
         let info: Value = serde_json::from_str(exec_info(&command)).expect("JSON");
         let members = ["kind", "apiVersion", "metadata", "spec"]
             .map(|name| format!("\"{name}\":{}", info[name]));

@@ -126,16 +126,9 @@ impl ManagedProcess {
         );
     }
 
-    /// Returns the program's anonymous resident memory in KB. Code is excluded, because the kernel
-    /// pages it in and out at will.
+    /// See [`anonymous_memory`].
     pub fn memory(&self) -> u32 {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.program_pid()));
-        let status = status.expect("the program runs");
-        let line = status
-            .lines()
-            .find_map(|line| line.strip_prefix("RssAnon:"));
-        let kilobytes = line.and_then(|line| line.trim().strip_suffix(" kB")?.parse().ok());
-        kilobytes.expect("Linux reports RssAnon in kB")
+        anonymous_memory(&self.program_pid()).expect("the program runs")
     }
 
     /// Returns the CPU time that the program's running threads have used, in user and kernel mode.
@@ -221,6 +214,16 @@ impl Drop for ManagedProcess {
 
         panics::assert_none_in_file(&self.name, &self.log);
     }
+}
+
+/// Returns a process's anonymous resident memory in KB, or `None` if it has exited. Code is
+/// excluded, because the kernel pages it in and out at will.
+pub fn anonymous_memory(pid: &str) -> Option<u32> {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+    let value = status
+        .lines()
+        .find_map(|line| line.strip_prefix("RssAnon:"))?;
+    value.trim().strip_suffix(" kB")?.parse().ok()
 }
 
 /// Returns whether the process exists. Uses the shell's `kill`, because minimal systems have no

@@ -18,7 +18,8 @@ use super::ending::{self, Action, CloseReason, Stage};
 use super::registry::Registration;
 
 /// Makes a watch end with an `ERROR` event when its request is closed. Only an uncompressed stream
-/// of JSON events can take one.
+/// of JSON events can take one. The API server compresses only the streaming lists of informers,
+/// which reconnect and then get the reason as a refusal.
 pub(super) fn explain_closing(response: Response, registration: &Arc<Registration>) -> Response {
     let headers = response.headers();
     let media_type = headers.get(CONTENT_TYPE).map(|value| value.as_bytes());

@@ -12,6 +12,7 @@ use super::Machine;
 use super::desktop::{has_secret_service, require_secret_service};
 use crate::system::kernel_keyring::{self, KernelKey};
 use crate::system::panics::CheckedOutput as _;
+use crate::system::process::send_signal;
 
 /// A place for sessions that leaves the entries of the user who runs the tests alone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -164,18 +165,23 @@ impl Machine {
             fs::remove_dir_all(tmpfs_dir().join(BASE64URL_NOPAD.encode(state_hash.as_ref())));
     }
 
-    /// Ends this user's background processes, which work in the state directory. Where there is no
-    /// `/proc`, they exit within a minute, because their credential is gone.
+    /// The PIDs of this user's background processes, which work in the state directory. The list is
+    /// empty where there is no `/proc`.
+    pub fn renewal_pids(&self) -> Vec<String> {
+        let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
+        processes
+            .filter(|process| {
+                let directory = fs::read_link(process.path().join("cwd"));
+                directory.is_ok_and(|directory| directory == self.state_dir())
+            })
+            .map(|process| process.file_name().to_string_lossy().into_owned())
+            .collect()
+    }
+
+    /// Processes that this misses exit within a minute, because their credential is gone.
     pub(super) fn stop_renewal_processes(&self) {
-        for process in fs::read_dir("/proc").into_iter().flatten().flatten() {
-            let directory = fs::read_link(process.path().join("cwd"));
-            if directory.is_ok_and(|directory| directory == self.state_dir()) {
-                let mut kill = std::process::Command::new("sh");
-                let _may_have_exited = kill
-                    .args(["-c", "kill $0"])
-                    .arg(process.file_name())
-                    .output();
-            }
+        for pid in self.renewal_pids() {
+            let _may_have_exited = send_signal("TERM", &pid);
         }
     }
 
