@@ -50,7 +50,7 @@ pub(crate) const KUBECONFIGS: Target = Target {
         });
         let exec_info =
             json!({"apiVersion": "client.authentication.k8s.io/v1", "spec": {"cluster": cluster}});
-        let utf16 = KUBECONFIG
+        let utf16 = format!("\u{feff}{KUBECONFIG}")
             .encode_utf16()
             .flat_map(u16::to_le_bytes)
             .collect();

@@ -1,13 +1,14 @@
 //! Reads the text files that users supply to the plugin and the issuer.
 //!
-//! However an editor or a shell saved a file, the result is UTF-8 with `\n` line ends and without
-//! byte order marks. Nothing else changes, so the text can be checked against a hash or signature.
+//! The result has `\n` line ends and no byte order marks. Nothing else changes, so the text can be
+//! checked against a hash or signature.
 //!
 //! An error never quotes the file. The caller adds the file's name, because only the caller knows
 //! whether the path is safe to print.
 //!
-//! A file is UTF-8 or UTF-16. Only the comments in certificate files and fleet files may be in a
-//! legacy encoding such as Windows-1252. Certificates and their keys are PEM, not DER.
+//! A file is UTF-8, or UTF-16 with a byte order mark, and its lines end with LF or CRLF. Only the
+//! comments in certificate files and fleet files may be in a legacy encoding such as Windows-1252.
+//! Certificates and their keys are PEM, not DER.
 //!
 //! This crate may depend only on libraries that decode text, and on `zeroize`.
 

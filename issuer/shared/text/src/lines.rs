@@ -2,28 +2,17 @@
 
 use std::io::{self, BufRead as _, BufReader, Read};
 
-use encoding_rs::{UTF_16BE, UTF_16LE};
 use encoding_rs_io::DecodeReaderBytesBuilder;
 
 use crate::MIB;
-use crate::decode::{Encoding, normalize};
+use crate::decode::normalize;
 
 const MAX_LINE_MIB: u64 = 16;
 
 /// Calls `visit` with each line. Only the length of a line is limited. Undecodable bytes become
 /// U+FFFD, because a log may include the output of other programs.
 pub fn lines(source: impl Read, mut visit: impl FnMut(&str)) -> io::Result<()> {
-    let mut source = BufReader::new(source);
-    let encoding = match Encoding::detect(source.fill_buf()?) {
-        Encoding::Utf8 => None,
-        Encoding::Utf16Le => Some(UTF_16LE),
-        Encoding::Utf16Be => Some(UTF_16BE),
-    };
-    let mut utf8 = BufReader::new(
-        DecodeReaderBytesBuilder::new()
-            .encoding(encoding)
-            .build(source),
-    );
+    let mut utf8 = BufReader::new(DecodeReaderBytesBuilder::new().build(source));
 
     let max_len = MAX_LINE_MIB * MIB;
     let mut line = Vec::new();
@@ -40,9 +29,10 @@ pub fn lines(source: impl Read, mut visit: impl FnMut(&str)) -> io::Result<()> {
             return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
         }
 
-        normalize(&String::from_utf8_lossy(&line))
-            .lines()
-            .for_each(&mut visit);
+        // A log that was truncated while it was open starts with zero bytes.
+        let text = String::from_utf8_lossy(&line);
+        let text = normalize(text.trim_start_matches('\0'))?;
+        text.lines().for_each(&mut visit);
         line.clear();
     }
     Ok(())

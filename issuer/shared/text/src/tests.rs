@@ -1,3 +1,4 @@
+use super::saved_forms::utf16;
 use super::*;
 
 const TEXT: &str = "name: Zoë 🔑 \n\n\tin\u{feff}side\n";
@@ -20,46 +21,82 @@ fn every_encoding_gives_the_same_lines() {
     }
 }
 
+/// The messages with which a strict and a lossy reader refuse a file.
+#[track_caller]
+fn refusals(bytes: &[u8]) -> [String; 2] {
+    [Reader::SMALL, Reader::SMALL.lossy()]
+        .map(|reader| reader.decode(bytes).unwrap_err().to_string())
+}
+
 #[test]
-fn error_names_the_undecodable_line() {
-    for (form, bytes, line) in [
-        ("appended UTF-16", &b"a\r\nb\r\nc\0\n\0"[..], 3),
-        ("truncated UTF-16", b"a\0\n\0b", 2),
-        ("unpaired surrogate", b"a\0\0\xd8", 1),
-        ("UTF-32LE", b"\xff\xfe\0\0a\0\0\0", 1),
-        ("UTF-32BE", b"\0\0\xfe\xff\0\0\0a", 1),
-    ] {
-        for reader in [Reader::SMALL, Reader::SMALL.lossy()] {
-            let error = reader.decode(bytes).unwrap_err().to_string();
-            assert!(
-                error.starts_with(&format!("line {line} is not UTF-8")),
-                "{form}"
-            );
+fn refuses_utf16_appended_to_utf8() {
+    let file = [b"first\n", &*utf16("second\r\n")].concat();
+    let log_error = lines(&*file, |_| {}).unwrap_err().to_string();
+
+    for error in refusals(&file).into_iter().chain([log_error]) {
+        assert!(error.contains("mixes encodings"), "{error}");
+    }
+}
+
+#[test]
+fn refuses_utf8_appended_to_utf16() {
+    for appended in ["odd length\n", "even length\n"] {
+        let file = [&utf16("\u{feff}first\r\n"), appended.as_bytes()].concat();
+
+        for error in refusals(&file) {
+            assert!(error.contains("mixes encodings"), "{appended}: {error}");
         }
     }
 }
 
 #[test]
-fn error_names_the_command_that_converts_der() {
-    for (form, start, command) in [
-        ("certificate", &b"\x30\x82\x02\x01\x30"[..], "x509"),
-        ("P-256 key", b"\x30\x77\x02\x01\x01", "pkey"),
-        ("P-384 key", b"\x30\x81\xb6\x02\x01\x00", "pkey"),
-        ("RSA key", b"\x30\x82\x04\xa4\x02\x01\x00", "pkey"),
+fn refuses_other_encodings() {
+    for (form, bytes) in [
+        ("UTF-16 without a mark", &b"a\0\n\0"[..]),
+        ("truncated UTF-16", b"\xff\xfea\0\n\0b"),
+        ("unpaired surrogate", b"\xff\xfe\0\xd8\n\0"),
+        ("UTF-32LE", b"\xff\xfe\0\0a\0\0\0"),
+        ("UTF-32BE", b"\0\0\xfe\xff\0\0\0a"),
+        ("DER", b"\x30\x81\xb6\x02\x01\x00"),
     ] {
-        for reader in [Reader::SMALL, Reader::SMALL.lossy()] {
-            let error = reader.decode(start).unwrap_err().to_string();
-            let expected = format!("openssl {command} -inform DER");
-            assert!(error.contains(&expected), "{form}: {error}");
+        for error in refusals(bytes) {
+            let correction = "save the file as UTF-8, and a certificate or key as PEM";
+            assert!(error.contains(correction), "{form}: {error}");
         }
     }
+}
+
+#[test]
+fn refuses_lines_that_end_with_cr_alone() {
+    let file = b"# comment\rkey\r";
+    let log_error = lines(&file[..], |_| {}).unwrap_err().to_string();
+
+    for error in refusals(file).into_iter().chain([log_error]) {
+        assert!(error.contains("with LF or CRLF line ends"), "{error}");
+    }
+}
+
+/// A shell's `$(cat FILE)` removes the last LF of a file, but not the CR before it.
+#[test]
+fn removes_cr_at_the_end_of_the_text() {
+    assert_eq!(*Reader::SMALL.decode(b"a\r\nb\r").unwrap(), "a\nb");
+}
+
+#[test]
+fn reads_a_log_that_was_truncated_while_open() {
+    let mut text = String::new();
+    lines(&b"\0\0\0record\n"[..], |line| text.push_str(line)).unwrap();
+    assert_eq!(text, "record");
 }
 
 #[test]
 fn only_lossy_reader_accepts_legacy_encoding() {
     let latin1 = b"a\n# F\xfcr\n";
     let error = Reader::SMALL.decode(latin1).unwrap_err();
-    assert!(error.to_string().starts_with("line 2 "), "{error}");
+    assert!(
+        error.to_string().contains("save the file as UTF-8"),
+        "{error}"
+    );
     assert_eq!(
         *Reader::SMALL.lossy().decode(latin1).unwrap(),
         "a\n# F\u{fffd}r\n"

@@ -70,6 +70,12 @@ fn accepts_common_encodings_and_json() {
 }
 
 #[test]
+fn refuses_a_zero_byte() {
+    let error = parse_error(&VALID_FILE.replace("name: dev", "name: d\0v"));
+    assert!(error.contains("save the file as UTF-8"), "{error}");
+}
+
+#[test]
 fn errors_name_the_line() {
     for (original, replacement, line) in [
         ("clusters:", "cluster:", 1),
@@ -89,7 +95,6 @@ fn errors_name_the_line() {
         ("version: 1.30", "country: se", 7),
         ("version: 1.30", "version: [1]", 7),
         ("- name: dev", "---\nclusters:\n- name: dev", 9),
-        ("name: dev", "name: d\0v", 8),
     ] {
         let error = parse_error(&VALID_FILE.replace(original, replacement));
         assert!(
