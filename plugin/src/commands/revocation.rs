@@ -462,7 +462,7 @@ mod tests {
                 Some("2026-11-23T12:00:00Z"),
             ),
             (
-                &["--group=dev", "--for=9000000d"],
+                &["--group=dev", "--for=7000000d"],
                 json!({"group": "dev"}),
                 Some("9999-12-31T23:59:59Z"),
             ),

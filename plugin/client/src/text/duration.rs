@@ -1,42 +1,23 @@
-//! Parses durations entered by users.
-//!
-//! The issuer's configuration has its own parser, which also accepts forms such as `2 hours`.
+//! Parses durations entered by users, in the same format as the issuer's configuration.
 
+use jiff::{Span, SpanRelativeTo};
 use time::Duration;
 
-/// Parses a duration such as `90s`, `12h` or `1d12h`. The format is like Go's, but adds days, and
-/// has no signs, fractions or units below a second. A zero duration is an error.
+/// Parses a positive number of whole seconds, such as `90s`, `12h` or `1d12h`. A day is 24 hours.
 pub fn parse(text: &str) -> Result<Duration, String> {
-    let invalid = || {
-        format!(
-            "{text:?} is not a duration: use whole numbers with the units d, h, m and s, such as \
-             7d or 1d12h"
-        )
-    };
+    let duration = text
+        .parse()
+        .and_then(|span: Span| span.to_duration(SpanRelativeTo::days_are_24_hours()));
 
-    let mut rest = text;
-    let mut seconds = 0_i64;
-    while !rest.is_empty() {
-        let digit_count = rest.bytes().take_while(u8::is_ascii_digit).count();
-        let (number, suffix) = rest.split_at(digit_count);
-        let unit_seconds = match suffix.bytes().next() {
-            Some(b'd') => 86400,
-            Some(b'h') => 3600,
-            Some(b'm') => 60,
-            Some(b's') => 1,
-            Some(_) | None => return Err(invalid()),
-        };
-        let number: i64 = number.parse().map_err(|_| invalid())?;
-        seconds = number
-            .checked_mul(unit_seconds)
-            .and_then(|part_seconds| seconds.checked_add(part_seconds))
-            .ok_or_else(invalid)?;
-        rest = &suffix[1..];
-    }
-
-    match seconds {
-        0 => Err(format!("the duration {text:?} must be greater than zero")),
-        seconds => Ok(Duration::seconds(seconds)),
+    match duration {
+        Ok(duration) if !duration.is_positive() => {
+            Err(format!("the duration {text:?} must be greater than zero"))
+        }
+        Ok(duration) if duration.subsec_nanos() == 0 => Ok(Duration::seconds(duration.as_secs())),
+        _ => Err(format!(
+            "{text:?} is not a duration: use whole numbers with the units d, h, m and s in that \
+             order, such as 7d or 1d12h"
+        )),
     }
 }
 
@@ -55,16 +36,21 @@ mod tests {
         ] {
             assert_eq!(parse(text), Ok(Duration::seconds(seconds)), "{text}");
         }
+    }
+
+    #[test]
+    fn refuses_all_but_a_positive_number_of_whole_seconds() {
         for text in [
             "",
             "7",
             "d",
-            "1.5h",
-            "-3m",
-            "+3m",
-            "3 m",
-            "1w",
+            "30m1h",
+            "1mo",
             "0s",
+            "-3m",
+            "1h ago",
+            "500ms",
+            "1.5s",
             "9999999999999999999s",
             "9223372036854775807d",
         ] {
