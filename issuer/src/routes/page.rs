@@ -1,11 +1,9 @@
 //! The landing page, pages with a short message, and what all pages share. The templates are in
 //! `issuer/templates`.
 
-use std::fmt;
 use std::sync::Arc;
 
 use askama::Template;
-use askama::filters::Escaper;
 use aws_lc_rs::digest::{SHA256, digest};
 use axum::extract::State;
 use axum::response::{Html, IntoResponse as _, Response};
@@ -108,14 +106,4 @@ pub(super) fn html_page(title: &str, body: &impl Template) -> Response {
         ("cross-origin-opener-policy", "same-origin".into()),
     ];
     (headers, Html(html(&text(title), &body.to_string()))).into_response()
-}
-
-/// Escapes every value in the templates. `askama.toml` names it.
-#[derive(Clone, Copy)]
-pub(super) struct HtmlEscaper;
-
-impl Escaper for HtmlEscaper {
-    fn write_escaped_str<W: fmt::Write>(&self, mut output: W, raw: &str) -> fmt::Result {
-        output.write_str(&text(raw))
-    }
 }

@@ -72,7 +72,7 @@ async fn landing_page_escapes_configured_strings() {
 
     let page = fetch_page(Method::GET).await;
     assert!(
-        page.contains("<h1>&lt;b&gt;&amp;</h1>") && page.contains("href=\"https://x.test/"),
+        page.contains("<h1>&#60;b&#62;&#38;</h1>") && page.contains("href=\"https://x.test/"),
         "{page}"
     );
     assert!(!page.contains("<script") && !page.contains("<b>"), "{page}");

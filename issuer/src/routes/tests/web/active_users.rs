@@ -105,7 +105,7 @@ async fn escapes_names_on_the_page() {
         carol.block("\"><i>", "same-origin").await.1,
     ] {
         assert!(
-            page.contains("&quot;&gt;&lt;i&gt;") && !page.contains("<i>"),
+            page.contains("&#34;&#62;&#60;i&#62;") && !page.contains("<i>"),
             "{page}"
         );
     }
@@ -123,11 +123,11 @@ async fn escapes_viewer_and_suggested_names() {
     let auditor_page = auditor.open("/v1/people").await;
     let (_, warning_page) = carol.block("pia<i>a", "same-origin").await;
     assert!(
-        auditor_page.contains("logged in as idp:auditor&lt;i&gt;"),
+        auditor_page.contains("logged in as idp:auditor&#60;i&#62;"),
         "{auditor_page}"
     );
     assert!(
-        warning_page.contains("access as idp:pia&lt;i&gt;a"),
+        warning_page.contains("access as idp:pia&#60;i&#62;a"),
         "{warning_page}"
     );
 }

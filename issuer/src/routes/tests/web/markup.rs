@@ -5,7 +5,7 @@ use super::*;
 use crate::routes::page::{Link, Notice};
 
 const MARKUP: &str = "'\"><i>&";
-const ESCAPED: &str = "&#39;&quot;&gt;&lt;i&gt;&amp;";
+const ESCAPED: &str = "&#39;&#34;&#62;&#60;i&#62;&#38;";
 
 /// Asserts that the escaped markup follows each prefix, and that the page has no other markup.
 #[track_caller]
@@ -15,6 +15,13 @@ fn assert_escaped(page: &str, prefixes: &[&str]) {
         let expected = format!("{prefix}{ESCAPED}");
         assert!(page.contains(&expected), "{expected} is missing: {page}");
     }
+}
+
+/// The title is not part of a template, and its entities are spelled differently.
+#[track_caller]
+fn assert_title(page: &str, prefix: &str) {
+    let expected = format!("<title>{prefix}&#39;&quot;&gt;&lt;i&gt;&amp;");
+    assert!(page.contains(&expected), "{expected} is missing: {page}");
 }
 
 #[tokio::test]
@@ -29,11 +36,9 @@ async fn landing_page_escapes_every_field() {
 
     let page = Browser::new(&issuer).open("/").await;
 
-    assert_escaped(
-        &page,
-        &["<title>Cluster prod", "<h1>prod", "downloads.test/"],
-    );
-    assert!(page.contains("gatepass.test/&lt;i&gt;"), "{page}");
+    assert_escaped(&page, &["<h1>prod", "downloads.test/"]);
+    assert_title(&page, "Cluster prod");
+    assert!(page.contains("gatepass.test/&#60;i&#62;"), "{page}");
 }
 
 #[tokio::test]
@@ -66,15 +71,6 @@ async fn notice_page_escapes_every_field() {
     let response = notice.page(Some(&format!("id{MARKUP}")));
     let page = read_html(response).await;
 
-    assert_escaped(
-        &page,
-        &[
-            "<title>Title",
-            "<h1>Title",
-            "Message",
-            "label",
-            "/url",
-            "id",
-        ],
-    );
+    assert_escaped(&page, &["<h1>Title", "Message", "label", "/url", "id"]);
+    assert_title(&page, "Title");
 }

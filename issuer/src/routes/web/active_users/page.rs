@@ -88,10 +88,10 @@ mod tests {
         let html = page.to_string();
         assert!(!html.contains("<i>"), "{html}");
         for expected in [
-            "Revoke &lt;i&gt;",
-            "groups: &lt;i&gt;",
-            "--credential-id &lt;i&gt;",
-            r#""row">&lt;i&gt;"#,
+            "Revoke &#60;i&#62;",
+            "groups: &#60;i&#62;",
+            "--credential-id &#60;i&#62;",
+            r#""row">&#60;i&#62;"#,
         ] {
             assert!(html.contains(expected), "{html}");
         }
