@@ -5,10 +5,12 @@
 //! a device could block indefinitely.
 
 use std::fs::{File, OpenOptions};
-use std::io::{self, Read, Write as _};
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use gatepass_client::os::files::{open_regular, parent_dir, persist, sync_parent_dir};
+use gatepass_client::os::files::{
+    open_regular, sync_parent_dir, write_atomically, write_temporary,
+};
 use gatepass_text::Reader;
 use zeroize::Zeroizing;
 
@@ -99,21 +101,6 @@ pub(crate) fn write_new(path: &Path, text: &str) -> Result<(), BreakGlassError> 
 
 pub(crate) fn replace(path: &Path, text: &str) -> Result<(), BreakGlassError> {
     write_atomically(path, text.as_bytes()).map_err(|source| file_error(path, source))
-}
-
-pub(crate) fn write_atomically(path: &Path, content: &[u8]) -> io::Result<()> {
-    persist(write_temporary(path, content)?, path)
-}
-
-/// Writes a temporary file next to `path`, to be renamed over it. A crash then leaves either the
-/// old or the new content.
-fn write_temporary(path: &Path, content: &[u8]) -> io::Result<tempfile::NamedTempFile> {
-    let mut file = tempfile::Builder::new()
-        .prefix(".unfinished-")
-        .tempfile_in(parent_dir(path))?;
-    file.write_all(content)?;
-    file.as_file().sync_all()?;
-    Ok(file)
 }
 
 pub(crate) fn file_error(path: &Path, source: io::Error) -> BreakGlassError {

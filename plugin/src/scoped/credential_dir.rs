@@ -3,7 +3,7 @@
 
 use std::env::temp_dir;
 use std::fs::File;
-use std::io::{self, Write as _};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use gatepass_api::CertificateResponse;
@@ -11,11 +11,11 @@ use gatepass_client::config::settings::Environment;
 use gatepass_client::error::CommandError;
 use gatepass_client::exec_credential::ExecCluster;
 use gatepass_client::keys::{CredentialKey, pkcs8_to_sec1};
-use gatepass_client::os::files::{open_regular, persist};
+use gatepass_client::os::files::{open_regular, write_atomically};
 use gatepass_client::os::memory_dir;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use tempfile::{NamedTempFile, TempDir};
+use tempfile::TempDir;
 
 use crate::kubernetes::kubeconfig::Context;
 
@@ -173,9 +173,7 @@ impl CredentialDir {
     }
 
     pub(super) fn write(&self, name: &str, text: &str) -> Result<(), CredentialDirError> {
-        let mut file = NamedTempFile::new_in(self.path())?;
-        file.write_all(text.as_bytes())?;
-        Ok(persist(file, &self.path().join(name))?)
+        Ok(write_atomically(&self.path().join(name), text.as_bytes())?)
     }
 }
 

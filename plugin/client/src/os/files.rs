@@ -1,14 +1,18 @@
 //! Helpers for the plugin's own files: non-blocking open, locking and atomic replacement.
 
 use std::fs::{self, File, OpenOptions};
+use std::io::{self, Write as _};
 use std::path::Path;
 use std::sync::mpsc;
+use std::thread;
 use std::time::Duration;
-use std::{io, thread};
 
 use tempfile::NamedTempFile;
 
 use crate::os::platform::open_file;
+
+/// Starts the name of a file that has not yet been renamed to its path.
+pub(crate) const TEMP_PREFIX: &str = ".unfinished-";
 
 /// Opens one of the plugin's own files. Anything but a regular file is rejected, without blocking
 /// on a pipe. A new file is accessible only to its owner.
@@ -91,14 +95,28 @@ pub fn lock(file: File) -> io::Result<LockGuard> {
     }
 }
 
-/// Atomically renames a finished file to `path`. A crash leaves either the old file or the new one.
-pub fn persist(file: NamedTempFile, path: &Path) -> io::Result<()> {
+/// Creates or replaces a file that only its owner can access. A crash leaves either the old file or
+/// the new one.
+pub fn write_atomically(path: &Path, content: &[u8]) -> io::Result<()> {
+    persist(write_temporary(path, content)?, path)
+}
+
+/// Writes and flushes a temporary file next to `path`, to be renamed to it.
+pub fn write_temporary(path: &Path, content: &[u8]) -> io::Result<NamedTempFile> {
+    let mut file = NamedTempFile::with_prefix_in(TEMP_PREFIX, parent_dir(path))?;
+    file.write_all(content)?;
+    file.as_file().sync_all()?;
+    Ok(file)
+}
+
+/// Atomically renames a finished file to `path`, and waits for the disk.
+pub(crate) fn persist(file: NamedTempFile, path: &Path) -> io::Result<()> {
     rename(file, path)?;
     sync_parent_dir(path);
     Ok(())
 }
 
-/// Like [`persist`], but does not wait for the disk.
+/// Atomically renames a finished file to `path`, without waiting for the disk.
 pub fn rename(mut file: NamedTempFile, path: &Path) -> io::Result<()> {
     // On Windows the rename fails briefly while a process reads the old file or a virus scanner
     // reads the new one.
@@ -134,7 +152,7 @@ pub fn parent_dir(path: &Path) -> &Path {
 
 #[cfg(test)]
 mod tests {
-    use std::io::{Seek as _, Write as _};
+    use std::io::Seek as _;
 
     use super::*;
 

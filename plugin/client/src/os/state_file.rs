@@ -2,7 +2,7 @@
 //! lock.
 
 use std::fs::OpenOptions;
-use std::io::{self, Write as _};
+use std::io;
 use std::marker::PhantomData;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -10,7 +10,7 @@ use std::time::Duration;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::os::files::{lock_with_timeout, open_regular, parent_dir, persist};
+use crate::os::files::{lock_with_timeout, open_regular, parent_dir, write_atomically};
 use crate::os::memory_dir;
 use crate::os::paths::{PathsError, check_private_dir, create_private_dir};
 
@@ -90,10 +90,7 @@ impl<T: Default + Serialize + DeserializeOwned> StateFile<T> {
         };
         let outcome = change(&mut content);
 
-        let mut file = tempfile::NamedTempFile::new_in(dir)?;
-        file.write_all(&serde_json::to_vec_pretty(&content)?)?;
-        file.as_file().sync_all()?;
-        persist(file, &path)?;
+        write_atomically(&path, &serde_json::to_vec_pretty(&content)?)?;
         Ok(outcome)
     }
 }

@@ -11,7 +11,7 @@ use zeroize::Zeroizing;
 
 use super::{Attributes, Backend, SERVICE, Secret, StoreError};
 use crate::keys::sha256_hex;
-use crate::os::files::persist;
+use crate::os::files::{TEMP_PREFIX, persist};
 use crate::os::paths::{PathsError, create_private_dir};
 use crate::os::platform::{insecure_permissions, open_file};
 
@@ -118,7 +118,6 @@ impl Backend for Files {
 
 /// The file header. The entry's name, the secret's length and the secret follow it.
 const MAGIC: &str = "gatepass 1\ngatepass:";
-const TEMP_PREFIX: &str = ".unfinished-";
 /// Read limit. No valid file is larger.
 const MAX_FILE_BYTES: u64 = 1024 * 1024;
 

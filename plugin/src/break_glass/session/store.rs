@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use gatepass_client::os::files::write_atomically;
 use gatepass_client::os::paths::{Paths, create_private_dir};
 use gatepass_client::store::{Entry, Store, StoreError};
 use gatepass_client::text::escape;
@@ -11,7 +12,7 @@ use time::OffsetDateTime;
 use zeroize::Zeroizing;
 
 use super::{EmergencySession, EmergencySessionError, MAX_LIFETIME, State, VERSION};
-use crate::break_glass::files::{read_regular, write_atomically};
+use crate::break_glass::files::read_regular;
 
 /// The emergency sessions of one home directory. Each has its own file, so removing one session
 /// cannot affect another.

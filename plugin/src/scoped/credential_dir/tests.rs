@@ -69,7 +69,7 @@ fn renewal_replaces_tokens_but_keeps_edits() {
 #[test]
 fn renewal_does_not_copy_symlink_target() {
     let dir = populated_dir("prod", &response("first-token"));
-    let private_file = NamedTempFile::new().unwrap();
+    let private_file = tempfile::NamedTempFile::new().unwrap();
     fs::remove_file(dir.kubeconfig()).unwrap();
     std::os::unix::fs::symlink(private_file.path(), dir.kubeconfig()).unwrap();
 

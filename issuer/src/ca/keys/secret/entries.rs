@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use aws_lc_rs::digest::{SHA256, digest};
@@ -17,6 +16,7 @@ use gatepass_text::Reader;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use rcgen::KeyPair;
+use tempfile::NamedTempFile;
 use x509_cert::Certificate;
 use zeroize::Zeroizing;
 
@@ -196,9 +196,9 @@ pub(crate) fn fingerprints(file: &str) -> Vec<String> {
 
 /// Replaces a file atomically, so that neither a reader nor a crash sees part of it.
 pub(super) fn replace_file(path: &Path, content: &[u8]) -> io::Result<()> {
-    let temporary = path.with_file_name(format!("{RESERVED_PREFIX}{}", std::process::id()));
-    let mut options = fs::OpenOptions::new();
-    let options = options.write(true).create(true).truncate(true).mode(0o600);
-    options.open(&temporary)?.write_all(content)?;
-    fs::rename(temporary, path)
+    let directory = path.parent().unwrap_or(Path::new("."));
+    let mut file = NamedTempFile::with_prefix_in(RESERVED_PREFIX, directory)?;
+    file.write_all(content)?;
+    file.persist(path)?;
+    Ok(())
 }
