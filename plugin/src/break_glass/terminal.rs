@@ -138,7 +138,7 @@ impl CeremonyTerminal {
         if answer.is_empty() {
             return Ok(None);
         }
-        Ok(Some(path::parse(&answer, self.home.as_deref())))
+        Ok(Some(path::parse(&answer)))
     }
 
     /// Returns a file in the home directory, if it exists and a prompt may offer it. Nothing is
@@ -163,7 +163,7 @@ impl CeremonyTerminal {
             "" => Ok(Some(default.into())),
             "no" if self.can_skip => Ok(None),
             "no" => Err(BreakGlassError::Declined),
-            _ => Ok(Some(path::parse(&answer, self.home.as_deref()))),
+            _ => Ok(Some(path::parse(&answer))),
         }
     }
 

@@ -2,13 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
+use gatepass_client::text::document::expand_tilde;
+
 /// Expands a leading `~/`. If no file has the literal path, also removes the quotes that Windows
 /// adds, and the shell escapes that terminals on macOS and Linux add.
-pub(super) fn parse(input: &str, home: Option<&Path>) -> PathBuf {
-    let expand = |path: &str| match (path.strip_prefix("~/"), home) {
-        (Some(relative), Some(home)) => home.join(relative),
-        _ => path.into(),
-    };
+pub(super) fn parse(input: &str) -> PathBuf {
+    let expand = |path: &str| expand_tilde(Path::new(path));
 
     let unquoted = input.trim_matches(['"', '\'']).replace(r"'\''", "'");
     let unescaped = input.replace('\\', "");
@@ -25,30 +24,37 @@ mod tests {
     use super::*;
 
     #[test]
+    fn expands_a_leading_tilde() {
+        let home = std::env::home_dir().unwrap();
+        assert_eq!(parse("~/bob.share"), home.join("bob.share"));
+    }
+
+    #[test]
     fn removes_quotes_and_escapes() {
-        let home = tempfile::tempdir().unwrap();
-        let file = home.path().join("bob's own.share");
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("bob's own.share");
         fs::write(&file, "").unwrap();
 
+        let dir = dir.path().display();
         for input in [
-            "~/bob's own.share",
-            r"~/bob\'s\ own.share",
-            r"'~/bob'\''s own.share'",
-            &format!("\"{}\"", file.display()),
+            format!("{dir}/bob's own.share"),
+            #[cfg(unix)]
+            format!(r"{dir}/bob\'s\ own.share"),
+            format!(r"'{dir}/bob'\''s own.share'"),
+            format!("\"{}\"", file.display()),
         ] {
-            assert_eq!(parse(input, Some(home.path())), file, "{input}");
+            assert_eq!(parse(&input), file, "{input}");
         }
     }
 
     #[test]
     fn prefers_the_literal_path() {
-        let home = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         for name in ["bob", "bob'"] {
-            fs::write(home.path().join(name), "").unwrap();
+            fs::write(dir.path().join(name), "").unwrap();
         }
+        let literal = dir.path().join("bob'");
 
-        let path = parse("~/bob'", Some(home.path()));
-
-        assert_eq!(path, home.path().join("bob'"));
+        assert_eq!(parse(literal.to_str().unwrap()), literal);
     }
 }

@@ -270,7 +270,7 @@ fn parse_holder(text: &str) -> Result<(Name, Vec<String>), BreakGlassError> {
     } else {
         key.to_owned()
     };
-    let lines = text.split(['\n', '\r']).map(str::trim);
+    let lines = text.lines().map(str::trim);
     let keys: Vec<_> = lines
         .filter(|line| !line.is_empty() && !line.starts_with('#'))
         .map(str::to_owned)
