@@ -14,3 +14,4 @@ mod prompts;
 mod runbook;
 mod several_kits;
 mod sole_administrator;
+mod unbalanced_rsa;

@@ -17,6 +17,15 @@ use gatepass_text::Reader;
 /// Room for one recipient in age's header. A post-quantum key needs the most, about 1,600 bytes.
 const STANZA_CAPACITY: usize = 2048;
 
+const SSH_KEY_HEADERS: [&str; 2] = [
+    "-----BEGIN RSA PRIVATE KEY-----",
+    "-----BEGIN OPENSSH PRIVATE KEY-----",
+];
+/// The age library reports both causes in the same way.
+const UNREADABLE_SSH_KEY: &str = "the key is damaged, or it is an RSA key with primes of unequal \
+    size, as from python-rsa. For such a key, run `age --decrypt --identity KEY` on each segment: \
+    see docs/reference/recordings.md#format";
+
 /// A public key that recordings are encrypted to.
 #[derive(Debug)]
 pub enum Recipient {
@@ -134,11 +143,16 @@ impl Identities {
     /// file's contents.
     pub fn add_file(&mut self, path: &Path) -> io::Result<()> {
         let mut contents = Reader::SMALL.lossy().read(path)?;
-        if let Ok(key @ ssh::Identity::Unencrypted(_)) =
-            ssh::Identity::from_buffer(contents.as_bytes(), None)
-        {
-            self.0.push(Box::new(key));
-            return Ok(());
+        let is_ssh_key = SSH_KEY_HEADERS
+            .iter()
+            .any(|header| contents.starts_with(header));
+        match ssh::Identity::from_buffer(contents.as_bytes(), None) {
+            Ok(key @ ssh::Identity::Unencrypted(_)) => {
+                self.0.push(Box::new(key));
+                return Ok(());
+            }
+            Err(_) if is_ssh_key => return Err(io::Error::other(UNREADABLE_SSH_KEY)),
+            _ => {}
         }
 
         // age reads private keys only in uppercase.
@@ -227,6 +241,19 @@ mod tests {
             &[key.to_public().to_string().to_uppercase()],
             &key.to_string().expose_secret().to_lowercase(),
         );
+    }
+
+    #[test]
+    fn error_for_an_unbalanced_rsa_key_names_the_procedure() {
+        let key = include_str!("../../../tests/fakes/keys/unbalanced-rsa.key");
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, key).unwrap();
+
+        let error = Identities::default().add_file(file.path()).unwrap_err();
+
+        let error = error.to_string();
+        assert!(error.contains("primes of unequal size"), "{error}");
+        assert!(error.contains("age --decrypt --identity KEY"), "{error}");
     }
 
     #[test]

@@ -166,6 +166,16 @@ pub(crate) fn age_recipients(
     keys.map(|key| key.into_recipient(prompter)).collect()
 }
 
+const SSH_KEY_HEADERS: [&[u8]; 2] = [
+    b"-----BEGIN RSA PRIVATE KEY-----",
+    b"-----BEGIN OPENSSH PRIVATE KEY-----",
+];
+
+/// The age library encrypts to such a key, but reports its private key as it does a damaged one.
+pub(crate) const UNBALANCED_RSA_KEY: &str = "an RSA key with primes of unequal size, as from \
+    python-rsa. For such a key, replace the share file's AGE ENCRYPTED FILE section with the \
+    output of `age -d -i KEY SECTION | age -a -r NEW-PUBLIC-KEY`, and use the new key";
+
 /// Parses an age identity file, which may be passphrase-encrypted, or an OpenSSH private key.
 /// `name` identifies the file in messages.
 pub fn read_identities(
@@ -196,6 +206,14 @@ pub fn read_identities(
             })));
         }
         return Ok(vec![Box::new(key.with_callbacks(callbacks))]);
+    }
+
+    let is_ssh_key = SSH_KEY_HEADERS
+        .iter()
+        .any(|header| file.starts_with(header));
+    if is_ssh_key {
+        let reason = format!("it is damaged, or it is {UNBALANCED_RSA_KEY}");
+        return Err(identity_error(&reason));
     }
 
     // age reads private keys only in uppercase, but one may have been typed from a paper copy.

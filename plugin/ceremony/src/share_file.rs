@@ -16,7 +16,8 @@ use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 use crate::encryption::{
-    MAX_WORK_FACTOR, POST_QUANTUM_TAG_STANZA, Prompter, TAG_STANZA, age_recipients, error_summary,
+    MAX_WORK_FACTOR, POST_QUANTUM_TAG_STANZA, Prompter, TAG_STANZA, UNBALANCED_RSA_KEY,
+    age_recipients, error_summary,
 };
 use crate::scheme;
 use crate::share::{Secret, Share};
@@ -46,6 +47,9 @@ pub enum ShareError {
     /// The passphrase of the holder's private key or of the share file is wrong.
     #[error("incorrect passphrase")]
     WrongPassphrase,
+    /// The file is encrypted to an RSA key, and the holder's private key did not open.
+    #[error("incorrect passphrase, or the key is {UNBALANCED_RSA_KEY}")]
+    WrongPassphraseOrUnbalancedKey,
     #[error("a passphrase is required, but none was entered")]
     NoPassphrase,
     /// The new passphrase is too short, or its confirmation differs.
@@ -205,6 +209,11 @@ impl Share {
                 .map_err(|error| match (error, file.tag_stanza()) {
                     (DecryptError::NoMatchingKeys, Some(stanza)) => {
                         ShareError::WrongKeyOrOldPlugin(stanza)
+                    }
+                    (DecryptError::KeyDecryptionFailed, _)
+                        if file.has_recipient_type("ssh-rsa") =>
+                    {
+                        ShareError::WrongPassphraseOrUnbalancedKey
                     }
                     (other, _) => decrypt_error(other),
                 })

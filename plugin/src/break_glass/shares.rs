@@ -62,7 +62,7 @@ pub fn decrypt(
         attempts += 1;
         let needs_key = match &error {
             BreakGlassError::Share {
-                source: ShareError::WrongPassphrase,
+                source: ShareError::WrongPassphrase | ShareError::WrongPassphraseOrUnbalancedKey,
                 ..
             } => false,
             BreakGlassError::Share {

@@ -1,4 +1,4 @@
-//! Post-quantum age keys, and other spellings of age keys.
+//! Post-quantum age keys, other spellings of age keys, and RSA keys that age cannot read.
 
 use age::secrecy::ExposeSecret as _;
 
@@ -54,4 +54,37 @@ fn rejects_mix_of_post_quantum_and_classical_keys() {
         let result = check_key_mix(&parse_recipients(&keys).unwrap(), &prompter);
         assert_eq!(result, Err(RecipientError::Mixed));
     }
+}
+
+#[test]
+fn error_for_an_unbalanced_rsa_key_names_the_procedure() {
+    let key = include_bytes!("../../../../tests/fakes/keys/unbalanced-rsa.key");
+    let prompter = ScriptedPrompter::with_secrets(&[]);
+
+    let error = read_identities("key", key, &prompter).err().unwrap();
+
+    assert_names_procedure(&error.to_string());
+}
+
+#[test]
+fn error_for_an_unbalanced_rsa_key_with_a_passphrase_names_the_procedure() {
+    let key = include_bytes!("../../../../tests/fakes/keys/unbalanced-rsa-locked.key");
+    let share = include_str!("../../../../tests/fakes/keys/unbalanced-rsa.share");
+    let prompter = ScriptedPrompter::with_secrets(&["correct horse"]);
+    let identities = read_identities("key", key, &prompter).unwrap();
+
+    let error = Share::decrypt(share, &identities, prompter.as_ref())
+        .err()
+        .unwrap();
+
+    assert_names_procedure(&error.to_string());
+}
+
+#[track_caller]
+fn assert_names_procedure(error: &str) {
+    assert!(error.contains("primes of unequal size"), "{error}");
+    assert!(
+        error.contains("age -d -i KEY SECTION | age -a -r NEW-PUBLIC-KEY"),
+        "{error}"
+    );
 }
