@@ -29,7 +29,10 @@ use super::private_key::{self, KeyError};
 pub(crate) enum ServingError {
     #[error("the CA is not a PEM-encoded X.509 certificate")]
     InvalidCa,
-    #[error("the key does not match the CA certificate")]
+    #[error(
+        "the key does not match the CA certificate: the key file must contain that certificate's \
+         key, and no other key"
+    )]
     KeyMismatch,
     #[error(transparent)]
     Key(#[from] KeyError),
@@ -39,6 +42,9 @@ pub(crate) enum ServingError {
 
 /// Returns only the certificates in a file, as PEM. Returns `None` if there are none or if any is
 /// malformed.
+///
+/// `pem::parse_many` cannot replace this parser: it skips a truncated last certificate, refuses a
+/// blank line inside one, and finds the start of one in a comment.
 pub(crate) fn extract_certificates(file: &[u8]) -> Option<String> {
     // Editors on Windows add a byte order mark, and `cat` joins files without a line break between
     // them.
@@ -237,6 +243,7 @@ pub(crate) fn set_name_and_validity(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ca::signer::Signer;
 
     #[test]
     fn extracts_certificates_from_untidy_files() {
@@ -272,6 +279,8 @@ mod tests {
             format!("# Ask the network team\n\n{first}\n# valid until 2030\n{second}\nthe end"),
             both.replace('\n', "\r\n"),
             rewrapped,
+            both.replace('\n', "\n\n"),
+            format!("{first}# {first}{second}"),
             format!("\u{feff}{first}\u{feff}{second}"),
             format!("{}{second}", first.trim_end()),
             format!("{key}{first}{key}{second}"),
@@ -295,6 +304,7 @@ mod tests {
             "no certificate",
             &key,
             &first[..200],
+            &format!("{first}{}", &second[..200]),
             &first.replace("MII", "AAA"),
         ] {
             assert_eq!(extract_certificates(file.as_bytes()), None, "{file}");
@@ -339,6 +349,25 @@ mod tests {
                 issued.subject_alternative_name().unwrap().unwrap().value
             );
             assert!(names.contains(expected), "{names}");
+        }
+    }
+
+    #[test]
+    fn another_key_in_the_key_file_never_signs() {
+        let now = Timestamp::from_unix(1_790_000_000);
+        let [old, ca] =
+            ["old", "new"].map(|name| generate_ca(KeyAlgorithm::DEFAULT, name, &[], now).unwrap());
+        let keys = old.key().serialize_pem() + &ca.key().serialize_pem();
+        let url = Url::parse("https://gatepass.test").unwrap();
+
+        let serving = serving_certificate(KeyAlgorithm::DEFAULT, &ca.pem(), &keys, &url);
+        let signer = Signer::from_pem(&ca.pem(), &keys, now);
+
+        for error in [
+            serving.err().unwrap().to_string(),
+            signer.unwrap_err().to_string(),
+        ] {
+            assert!(error.ends_with("and no other key"), "{error}");
         }
     }
 }

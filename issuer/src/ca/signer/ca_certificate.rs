@@ -35,7 +35,10 @@ pub enum LoadError {
     KeyFile(#[from] KeyError),
     #[error("the key is not a P-256 or P-384 private key in PEM (PKCS#8 or SEC 1)")]
     Key,
-    #[error("the key does not match the certificate")]
+    #[error(
+        "the key does not match the certificate: the key file must contain the first certificate's \
+         key, and no other key"
+    )]
     KeyMismatch,
     #[error(
         "the certificate cannot sign client certificates: it needs CA:TRUE, and any key usage \

@@ -54,8 +54,8 @@ fn trusted_proxies<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Trusted
 }
 
 fn network<'de, D: Deserializer<'de>>(deserializer: D) -> Result<IpNet, D::Error> {
-    let expected = "a proxy's IP address or a CIDR range such as 10.0.0.0/16, but not /0, which \
-        would let any client choose its address";
+    let expected = "a proxy's IP address or a CIDR range in standard form, such as 10.0.0.0/16 or \
+        fd00::/8, but not /0, which would let any client choose its address";
     values::parse_string(deserializer, expected, |text| {
         let single_address = || text.parse::<IpAddr>().ok().map(IpNet::from);
         let network = text

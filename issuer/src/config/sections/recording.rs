@@ -146,4 +146,15 @@ mod tests {
             1 << 30
         );
     }
+
+    #[test]
+    fn error_for_two_keys_on_one_line_names_the_correction() {
+        let keys = [(); 2].map(|()| age::pq::Identity::generate().to_public().to_string());
+
+        let error = build("recipients", json!([keys.join(" ")]), true).unwrap_err();
+
+        let error = error.to_string();
+        assert!(error.starts_with("recording.recipients"), "{error}");
+        assert!(error.ends_with("each on its own line"), "{error}");
+    }
 }

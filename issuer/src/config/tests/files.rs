@@ -12,7 +12,8 @@ fn explains_unusable_key_files() {
         (
             "key: ca.key",
             "key: serving-ca.key",
-            "signer.file: the key does not match the certificate",
+            "signer.file: the key does not match the certificate: the key file must contain the \
+             first certificate's key, and no other key",
         ),
         (
             "certificate: ca.crt",

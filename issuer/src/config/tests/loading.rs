@@ -145,6 +145,44 @@ fn rejects_empty_security_settings() {
 }
 
 #[test]
+fn error_for_an_empty_ca_names_the_correction() {
+    let fixture = Fixture::new();
+    for (section, key) in [
+        ("listen: {tls: {authority: }}", "listen.tls.authority"),
+        (
+            "listen: {terminatingProxy: {publicAuthority: }}",
+            "listen.terminatingProxy.publicAuthority",
+        ),
+        (
+            "cluster: {apiServer: {certificateAuthority: }}",
+            "cluster.apiServer.certificateAuthority",
+        ),
+    ] {
+        assert_eq!(
+            fixture.parse(section).unwrap_err(),
+            format!("{key}: has no value: set one, or remove the key to use the default")
+        );
+    }
+}
+
+#[test]
+fn refuses_a_ca_file_that_mixes_encodings() {
+    let fixture = Fixture::new();
+    let path = fixture.dir.path().join("ca.crt");
+    let ca = std::fs::read_to_string(&path).unwrap();
+    let appended = ca.encode_utf16().flat_map(u16::to_le_bytes);
+    std::fs::write(&path, ca.bytes().chain(appended).collect::<Vec<_>>()).unwrap();
+
+    let error = fixture.parse(&fixture.yaml).unwrap_err();
+
+    assert!(error.contains("ca.crt"), "{error}");
+    assert!(
+        error.contains("mixes encodings; save the file as UTF-8"),
+        "{error}"
+    );
+}
+
+#[test]
 fn other_empty_keys_keep_their_defaults() {
     let text = include_str!("first.yaml");
     let with_empty_key = text.replace("maxAge: 12h", "maxAge:");

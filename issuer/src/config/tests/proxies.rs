@@ -131,3 +131,17 @@ fn rejects_unusable_proxy_lists() {
         }
     }
 }
+
+#[test]
+fn error_for_a_malformed_ipv6_range_shows_the_standard_form() {
+    let fixture = Fixture::new();
+    for range in ["1:2:3:4::5:6:7:8/128", "64:ff9b::10.01.0.0/112"] {
+        let loaded = load(&fixture, |config| {
+            config["listen"]["proxyProtocol"] = json!({"trustedProxies": [range]})
+        });
+
+        let error = loaded.unwrap_err();
+        assert!(error.contains("trustedProxies[0]"), "{error}");
+        assert!(error.contains("in standard form"), "{error}");
+    }
+}

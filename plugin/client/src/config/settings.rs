@@ -529,7 +529,9 @@ pub fn read_text(path: &Path) -> Result<String, SettingsError> {
 pub fn read_pem(path: PathBuf) -> Result<String, SettingsError> {
     normalize_certificates(&read_text(&path)?).ok_or_else(|| SettingsError::InvalidValue {
         name: path.display().to_string(),
-        problem: "it contains no PEM certificate".into(),
+        problem:
+            "it contains no PEM certificate, or one that is damaged or has a blank line inside"
+                .into(),
     })
 }
 

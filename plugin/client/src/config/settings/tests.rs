@@ -289,6 +289,18 @@ fn reads_saved_forms_of_ca() {
 }
 
 #[test]
+fn blank_line_inside_a_ca_is_an_error() {
+    let pem = rcgen::generate_simple_self_signed([]).unwrap().cert.pem();
+    let pem = normalize_certificates(&pem).unwrap();
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, format!("{pem}{}", pem.replace('\n', "\n\n"))).unwrap();
+
+    let error = read_pem(file.path().into()).unwrap_err().to_string();
+
+    assert!(error.contains("has a blank line inside"), "{error}");
+}
+
+#[test]
 fn reads_saved_forms_of_id_token() {
     assert_saved_forms("a.b.c", "a.b.c", |path| {
         let env = env(&[("GATEPASS_ID_TOKEN_FILE", path.to_str().unwrap())]);
