@@ -30,7 +30,7 @@ pub(crate) fn decode(bytes: &[u8], is_lossy: bool) -> io::Result<Zeroizing<Strin
 }
 
 /// Turns CRLF into `\n`, and removes the byte order marks that `cat` leaves between joined files.
-pub(crate) fn normalize(text: &str) -> io::Result<Zeroizing<String>> {
+fn normalize(text: &str) -> io::Result<Zeroizing<String>> {
     // UTF-16 that PowerShell's `>>` has appended to UTF-8 is valid UTF-8, but a PEM parser would
     // skip it. It has zero bytes, as do DER, UTF-32 and UTF-16 without a mark.
     if text.contains('\0') {

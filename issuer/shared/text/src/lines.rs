@@ -5,12 +5,12 @@ use std::io::{self, BufRead as _, BufReader, Read};
 use encoding_rs_io::DecodeReaderBytesBuilder;
 
 use crate::MIB;
-use crate::decode::normalize;
 
 const MAX_LINE_MIB: u64 = 16;
 
-/// Calls `visit` with each line. Only the length of a line is limited. Undecodable bytes become
-/// U+FFFD, because a log may include the output of other programs.
+/// Calls `visit` with each line. Only the length of a line is limited. Nothing else is refused, and
+/// undecodable bytes become U+FFFD, because a log may include the output of other programs, or zero
+/// bytes from a crash.
 pub fn lines(source: impl Read, mut visit: impl FnMut(&str)) -> io::Result<()> {
     let mut utf8 = BufReader::new(DecodeReaderBytesBuilder::new().build(source));
 
@@ -29,10 +29,7 @@ pub fn lines(source: impl Read, mut visit: impl FnMut(&str)) -> io::Result<()> {
             return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
         }
 
-        // A log that was truncated while it was open starts with zero bytes.
-        let text = String::from_utf8_lossy(&line);
-        let text = normalize(text.trim_start_matches('\0'))?;
-        text.lines().for_each(&mut visit);
+        String::from_utf8_lossy(&line).lines().for_each(&mut visit);
         line.clear();
     }
     Ok(())

@@ -17,7 +17,9 @@ fn every_encoding_gives_the_same_lines() {
     for (form, bytes) in saved_forms::encodings(TEXT) {
         let mut text = String::new();
         lines(&*bytes, |line| text.extend([line, "\n"])).unwrap();
-        assert_eq!(text, TEXT, "{form}");
+
+        // The reader of a log skips any text before a record, such as a joined file's mark.
+        assert_eq!(text.replace("\n\u{feff}", "\n"), TEXT, "{form}");
     }
 }
 
@@ -31,9 +33,8 @@ fn refusals(bytes: &[u8]) -> [String; 2] {
 #[test]
 fn refuses_utf16_appended_to_utf8() {
     let file = [b"first\n", &*utf16("second\r\n")].concat();
-    let log_error = lines(&*file, |_| {}).unwrap_err().to_string();
 
-    for error in refusals(&file).into_iter().chain([log_error]) {
+    for error in refusals(&file) {
         assert!(error.contains("mixes encodings"), "{error}");
     }
 }
@@ -69,9 +70,8 @@ fn refuses_other_encodings() {
 #[test]
 fn refuses_lines_that_end_with_cr_alone() {
     let file = b"# comment\rkey\r";
-    let log_error = lines(&file[..], |_| {}).unwrap_err().to_string();
 
-    for error in refusals(file).into_iter().chain([log_error]) {
+    for error in refusals(file) {
         assert!(error.contains("with LF or CRLF line ends"), "{error}");
     }
 }
@@ -83,10 +83,13 @@ fn removes_cr_at_the_end_of_the_text() {
 }
 
 #[test]
-fn reads_a_log_that_was_truncated_while_open() {
-    let mut text = String::new();
-    lines(&b"\0\0\0record\n"[..], |line| text.push_str(line)).unwrap();
-    assert_eq!(text, "record");
+fn reads_a_log_with_zero_bytes_and_other_output() {
+    let log = b"cut off\0\0\0\n10%\r20%\nrecord\n";
+    let mut last_line = String::new();
+
+    lines(&log[..], |line| last_line = line.into()).unwrap();
+
+    assert_eq!(last_line, "record");
 }
 
 #[test]
