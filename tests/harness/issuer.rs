@@ -494,6 +494,11 @@ impl Replica {
             .restart(open_for_append(&self.audit_file).into());
     }
 
+    /// Shuts the replica down and waits for it to exit.
+    pub fn stop(mut self) -> ExitStatus {
+        self.server.process.stop()
+    }
+
     /// Kills the replica, calls `meanwhile`, and starts it again without waiting for readiness.
     pub fn crash(&mut self, meanwhile: impl FnOnce()) {
         let server = &mut self.server;
