@@ -6,8 +6,13 @@ use encoding_rs::UTF_8;
 use zeroize::Zeroizing;
 
 const BYTE_ORDER_MARK: char = '\u{feff}';
+/// UTF-8 that is appended to UTF-16 can decode without an error, as characters from this one up.
+const LOWEST_PAIR_OF_TEXT_BYTES: char = '\u{909}';
+
 const NOT_TEXT: &str = "it is not UTF-8 text, or it mixes encodings; save the file as UTF-8, and a \
                         certificate or key as PEM";
+const UNENDED_UTF16: &str = "it is UTF-16 without a final line end, or it mixes encodings; save the \
+                             file as UTF-8";
 const CR_LINE_END: &str = "a line ends with a carriage return (CR) alone; save the file with LF or \
                            CRLF line ends";
 
@@ -16,14 +21,14 @@ pub(crate) fn decode(bytes: &[u8], is_lossy: bool) -> io::Result<Zeroizing<Strin
     let (text, encoding, had_errors) = UTF_8.decode(bytes);
     let text = Zeroizing::new(text.into_owned());
 
-    let is_invalid = if encoding == UTF_8 {
-        had_errors && !is_lossy
-    } else {
-        // UTF-8 that is appended to UTF-16 can decode without an error, as other scripts.
-        had_errors || text.ends_with(|c: char| !c.is_ascii())
-    };
-    if is_invalid {
+    let is_utf16 = encoding != UTF_8;
+    if had_errors && (is_utf16 || !is_lossy) {
         return Err(io::Error::new(io::ErrorKind::InvalidData, NOT_TEXT));
+    }
+
+    let last_character = text.chars().rfind(|c| *c != BYTE_ORDER_MARK);
+    if is_utf16 && last_character >= Some(LOWEST_PAIR_OF_TEXT_BYTES) {
+        return Err(io::Error::new(io::ErrorKind::InvalidData, UNENDED_UTF16));
     }
 
     normalize(&text)

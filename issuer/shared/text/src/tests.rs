@@ -50,6 +50,16 @@ fn refuses_utf8_appended_to_utf16() {
     }
 }
 
+/// Notepad adds no line end to the last line.
+#[test]
+fn reads_utf16_that_ends_with_an_accented_letter_or_a_mark() {
+    for file in ["\u{feff}a\r\n# José", "\u{feff}a\r\n# José\u{feff}"] {
+        let text = Reader::SMALL.decode(&utf16(file)).unwrap();
+
+        assert!(text.starts_with("a\n# José"), "{file:?}");
+    }
+}
+
 #[test]
 fn refuses_other_encodings() {
     for (form, bytes) in [
