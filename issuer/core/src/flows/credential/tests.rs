@@ -497,7 +497,7 @@ fn lost_group_affects_only_the_same_user_or_job() {
         let mut new = changed(|user, login| {
             user.groups.clear();
             login.is_workload = is_workload;
-            login.not_after = login.not_after.add_seconds(100);
+            login.issued = login.issued.add_seconds(100);
             // Each workload certificate has its own session.
             login.session = "another".into();
         });
@@ -522,7 +522,7 @@ fn only_newer_reduced_credential_closes_streams() {
             user.username = name.into();
             user.groups = groups.iter().map(|&group| group.into()).collect();
             login.session = session.into();
-            login.not_after = login.not_after.add_seconds(seconds_later);
+            login.issued = login.issued.add_seconds(seconds_later);
         });
         assert_eq!(
             changed(|_, _| ()).has_lost_permissions(&new),
@@ -536,7 +536,7 @@ fn only_newer_reduced_credential_closes_streams() {
 fn compares_browser_credentials_only_with_each_other() {
     let mut old = changed(|_, _| ());
     let mut new =
-        changed(|user, login| (user.groups, login.not_after) = (Vec::new(), NOW.add_seconds(700)));
+        changed(|user, login| (user.groups, login.issued) = (Vec::new(), NOW.add_seconds(100)));
     old.proof = ProofKind::Cookie;
     assert!(!old.has_lost_permissions(&new));
     new.proof = ProofKind::Cookie;

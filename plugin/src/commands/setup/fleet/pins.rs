@@ -214,6 +214,19 @@ mod tests {
     }
 
     #[test]
+    fn stored_tenant_is_a_pin() {
+        let stored: Pins = serde_json::from_str(r#"{"tenant": "organization=acme"}"#).unwrap();
+
+        let changes = Pins::from_issuer(&pinned()).changes_from(&[&stored]);
+
+        assert_eq!(changes.len(), 1);
+        assert_eq!(
+            (changes[0].pin, &*changes[0].from),
+            ("tenant", "organization=acme")
+        );
+    }
+
+    #[test]
     fn added_ca_is_shown_with_the_announced_hash() {
         let old = new_ca();
         let both = format!("{old}{}", new_ca());
