@@ -138,7 +138,10 @@ fn holders_are_not_reminded_of_the_drills_of_others() {
         }
 
         let output = holder.run(&["status"]).stdout;
-        assert!(output.contains("in a drill"), "{output}");
+        assert!(
+            output.contains("no drill recorded on this machine") && !output.contains("in a drill"),
+            "{output}"
+        );
     }
 }
 
