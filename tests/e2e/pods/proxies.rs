@@ -24,7 +24,7 @@ const SCRIPT: &str = "mkdir /tmp/www; echo hello >/tmp/www/index.html; httpd -p 
     while sleep 1; do echo tick; done";
 
 /// Checks the protocol in the output of `kubectl -v=6`. kubectl falls back to SPDY silently, and
-/// from 1.38 it ignores the variables with which the tests of pods select SPDY.
+/// from 1.38 it ignores the variables that select SPDY.
 #[track_caller]
 fn assert_last_upgrade_used(method: &str, log: &str) {
     let upgrade = log.lines().rfind(|line| line.contains(r#"status="101"#));
@@ -107,10 +107,8 @@ fn check_kubectl_through_proxy(
     assert!(kubectl(&["apply", "-f", "object.json"]).contains("created"));
 
     let spawn_kubectl = |args: &[&str], websockets: &str| {
-        let mut command = user.command("kubectl");
-        command
-            .args(args)
-            .env("KUBECTL_PORT_FORWARD_WEBSOCKETS", websockets);
+        let mut command = user.kubectl_with_websockets(websockets);
+        command.args(args);
         ManagedProcess::spawn(
             "kubectl",
             &command,
@@ -128,9 +126,8 @@ fn check_kubectl_through_proxy(
 
     // WebSocket starts with a GET request, and SPDY with a POST request.
     for (websockets, method) in [("true", "GET"), ("false", "POST")] {
-        let mut exec = user.command("kubectl");
-        exec.args(["exec", "-v=6", POD, "--", "echo", "executed"])
-            .env("KUBECTL_REMOTE_COMMAND_WEBSOCKETS", websockets);
+        let mut exec = user.kubectl_with_websockets(websockets);
+        exec.args(["exec", "-v=6", POD, "--", "echo", "executed"]);
         let output = user.run(&mut exec).expect_ok();
         assert_eq!(output.stdout, "executed\n");
         assert_last_upgrade_used(method, &output.stderr);

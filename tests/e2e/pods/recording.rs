@@ -295,8 +295,8 @@ fn shells_are_recorded_or_refused_with_the_reason() {
     let fixture = Fixture::new("refusals", None);
     let ruth = fixture.user("ruth");
     let spdy_exec = || {
-        let mut command = kubectl(&ruth, "exec recorded -- touch /tmp/unrecorded");
-        command.env("KUBECTL_REMOTE_COMMAND_WEBSOCKETS", "false");
+        let mut command = ruth.kubectl_with_websockets("false");
+        command.args(["exec", "recorded", "--", "touch", "/tmp/unrecorded"]);
         command
     };
     assert_fails(&mut spdy_exec(), "not SPDY");

@@ -109,8 +109,8 @@ struct Scenario<'a> {
 }
 
 impl Scenario<'_> {
-    fn command(&self, args: &[&str]) -> Command {
-        let mut command = self.machine.command("kubectl");
+    fn command(&self, args: &[&str], websockets: &str) -> Command {
+        let mut command = self.machine.kubectl_with_websockets(websockets);
         command.args(["--namespace", self.namespace]).args(args);
         command
     }
@@ -118,8 +118,7 @@ impl Scenario<'_> {
     /// Runs kubectl with `input` on stdin, and records its exit code and output. `websockets` is
     /// "true", or "false" for SPDY.
     fn run(&mut self, args: &[&str], input: &str, websockets: &str) {
-        let mut command = self.command(args);
-        command.env("KUBECTL_REMOTE_COMMAND_WEBSOCKETS", websockets);
+        let command = self.command(args, websockets);
         self.record(command, &format!("{args:?} websocket={websockets}"), input);
     }
 
@@ -165,10 +164,8 @@ impl Scenario<'_> {
 
     /// Starts a command that listens on a local port, and records its response.
     fn fetch_through(&mut self, args: &[&str], websockets: &str, port: u16, path: &str) {
-        let mut command = self.command(args);
-        command
-            .env("KUBECTL_PORT_FORWARD_WEBSOCKETS", websockets)
-            .stdout(Stdio::null());
+        let mut command = self.command(args, websockets);
+        command.stdout(Stdio::null());
         let mut child = command.spawn().expect("kubectl runs");
         let url = format!("http://127.0.0.1:{port}{path}");
         let response = until("the local port responds", || {
@@ -416,11 +413,9 @@ fn revocation_closes_all_streams() {
     .expect_ok();
 
     let spawn_kubectl = |args: &[&str], websockets: &str| -> Child {
-        let mut command = bob.command("kubectl");
+        let mut command = bob.kubectl_with_websockets(websockets);
         command
             .args(args)
-            .env("KUBECTL_REMOTE_COMMAND_WEBSOCKETS", websockets)
-            .env("KUBECTL_PORT_FORWARD_WEBSOCKETS", websockets)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::null());

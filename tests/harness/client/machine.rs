@@ -28,7 +28,9 @@ use crate::net::pki::Identity;
 use crate::system::clock::Clock;
 use crate::system::kernel_keyring;
 use crate::system::panics::{self, CheckedOutput as _};
-use crate::system::paths::{binary, control_plane, env_var, program, utilities_path};
+use crate::system::paths::{
+    binary, control_plane, default_control_plane, env_var, program, utilities_path,
+};
 use crate::system::process::{open_for_append, write_atomically};
 
 const BACKGROUND_LOG: &str = "background.log";
@@ -290,7 +292,27 @@ impl Machine {
     pub fn command(&self, name: &str) -> Command {
         // Resolve the path here, because a program may be on the test process's `PATH` but not on
         // the machine's.
-        let mut command = Command::new(self.which(name));
+        self.command_at(&self.which(name))
+    }
+
+    /// Builds a kubectl command whose shells and forwarded ports use WebSocket if `websockets` is
+    /// "true", and SPDY if it is "false".
+    pub fn kubectl_with_websockets(&self, websockets: &str) -> Command {
+        // From 1.38, kubectl ignores both variables, so SPDY needs the standard tier's older one.
+        let program = match websockets {
+            "false" => default_control_plane("kubectl"),
+            _ => self.which("kubectl"),
+        };
+
+        let mut command = self.command_at(&program);
+        command
+            .env("KUBECTL_REMOTE_COMMAND_WEBSOCKETS", websockets)
+            .env("KUBECTL_PORT_FORWARD_WEBSOCKETS", websockets);
+        command
+    }
+
+    fn command_at(&self, program: &Path) -> Command {
+        let mut command = Command::new(program);
         command
             .env_clear()
             .envs(&self.environment)

@@ -41,8 +41,13 @@ pub fn programs_from_env(variable: &str) -> impl Iterator<Item = PathBuf> {
 pub fn control_plane(program: &str) -> PathBuf {
     match env_var("KUBEBUILDER_ASSETS") {
         Some(dir) => require_installed(PathBuf::from(dir).join(program)),
-        None => require_installed(root().join("target/kubernetes/default").join(program)),
+        None => default_control_plane(program),
     }
+}
+
+/// A binary of the control plane that `tests/setup` installs for the standard tier.
+pub fn default_control_plane(program: &str) -> PathBuf {
+    require_installed(root().join("target/kubernetes/default").join(program))
 }
 
 /// The path of a node binary, or of a client that is installed with the node.
