@@ -107,10 +107,12 @@ fn present(
         .ok_or_else(|| String::from_utf8_lossy(&output.stderr).into_owned())
 }
 
-/// Runs the manual's query for the sessions that have no `break-glass.granted` record.
-fn sessions_without_evidence(issuer: &Issuer) -> String {
-    let mut blocks = code_blocks("docs/break-glass.md", "sh").into_iter();
-    let query = blocks.find(|block| block.contains("authMethod"));
+/// Runs the manual's query, and returns the credential IDs of the sessions that it marks as having
+/// no `break-glass.granted` record.
+fn sessions_without_evidence(issuer: &Issuer) -> Vec<String> {
+    const MARK: &str = "NO RECORD OF APPROVAL";
+    let mut blocks = code_blocks("docs/access-reviews.md", "sh").into_iter();
+    let query = blocks.find(|block| block.contains(MARK));
     let mut shell = Command::new("sh");
     let output = shell
         .args(["-c", &query.expect("a query")])
@@ -121,7 +123,12 @@ fn sessions_without_evidence(issuer: &Issuer) -> String {
         "{}",
         String::from_utf8_lossy(&output.stderr)
     );
-    String::from_utf8(output.stdout).expect("UTF-8")
+
+    let sessions = String::from_utf8(output.stdout).expect("UTF-8");
+    let marked = sessions.lines().filter(|line| line.ends_with(MARK));
+    marked
+        .map(|line| line.split('\t').nth(2).expect("an ID").to_owned())
+        .collect()
 }
 
 /// The certificate and key that the plugin gives kubectl for this gateway.
@@ -239,7 +246,7 @@ fn one_ceremony_opens_two_of_three_clusters() {
         assert_eq!(grant["issuers"], json!(listed));
         assert_eq!(grant["credentialId"], id);
         until("kubectl's request is recorded", || issuer.audit().len() > 1);
-        assert_eq!(sessions_without_evidence(issuer), "");
+        assert_eq!(sessions_without_evidence(issuer), Vec::<String>::new());
     }
 
     // The third gateway has opted in too. The plugin does not send it the certificate, and it would
@@ -317,7 +324,7 @@ fn one_ceremony_opens_two_of_three_clusters() {
         Ok(())
     );
     until("the query finds the session", || {
-        sessions_without_evidence(&dev).trim() == id
+        sessions_without_evidence(&dev) == [id.as_str()]
     });
 }
 
