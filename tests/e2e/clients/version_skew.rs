@@ -58,8 +58,7 @@ fn login_survives_plugin_upgrade_and_rollback() {
     for plugin in [binary(PLUGIN), previous_plugin] {
         let cached = user.whoami();
         install_plugin(&user, &plugin);
-        // The releases do not share certificates, so this one comes from the session.
-        assert_eq!(user.whoami()["uid"], cached["uid"]);
+        assert_eq!(user.whoami(), cached);
 
         user.forget_credential();
         assert_ne!(user.whoami()["extra"], cached["extra"]);

@@ -55,9 +55,7 @@ fn earlier_values_render_the_same_release() {
     fs::write(chart.join("values.yaml"), values).expect("the test directory is writable");
 
     let reused = Rendered::try_new(&chart, &json!({}), &[]).expect("valid values");
-    // The old values keep the old default.
-    let old_default = json!({"gateway": {"streams": {"requireRenewal": false}}});
-    assert_eq!(reused, Rendered::new(&old_default));
+    assert_eq!(reused, current);
 }
 
 #[test]
