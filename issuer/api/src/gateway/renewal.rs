@@ -19,6 +19,10 @@ pub struct RenewalRequest {
     /// The session's newest gateway token. Its key is not needed, because the token only shows that
     /// the session has been renewed.
     pub token: Token,
+    /// The ID of a session that this token's login has replaced. If it is set, the renewal applies
+    /// only to that session's requests, and counts only those.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub earlier_session: Option<String>,
 }
 
 /// The 200 response to `POST /v1/renewals`.

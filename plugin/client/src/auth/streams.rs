@@ -81,6 +81,7 @@ impl Lease {
         let ctx = AuthContext { route, ..*ctx }.pinned()?;
         let request = RenewalRequest {
             token: self.token.clone(),
+            earlier_session: None,
         };
         Ok(ctx.client()?.present_renewal(&request).await?)
     }
