@@ -1,13 +1,13 @@
 //! Obtains the credential of a context, for kubectl or for a command that calls clusters itself.
 //!
-//! An [`invocation`] holds the inputs. [`refresh`] gets a new credential, [`recovery`] replaces one
+//! An [`invocation`] holds the inputs. [`obtain`] gets a new credential, [`recovery`] replaces one
 //! that the cluster rejects, and [`recipient`] chooses the parts that the caller receives. On a
 //! remote host, the credential may come from the SSH client by `forwarding`.
 
 #[cfg(unix)]
 pub mod forwarding;
 pub mod invocation;
+pub mod obtain;
 mod recipient;
 pub mod recovery;
-pub mod refresh;
 pub mod version_probe;

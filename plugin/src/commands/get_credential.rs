@@ -13,7 +13,7 @@ use std::io::Write;
 
 use gatepass_client::auth::attempts::Attempts;
 use gatepass_client::auth::cache::{self, Cached};
-use gatepass_client::auth::{background, groups, login};
+use gatepass_client::auth::{groups, login, renewal_process};
 use gatepass_client::error::Error;
 use gatepass_client::exec_credential::{ExecCredential, ExecInfo};
 use gatepass_client::keys::sha256_base64url;
@@ -27,7 +27,7 @@ use crate::break_glass::emergency::{self, Emergency};
 use crate::cli::GetCredentialArgs;
 use crate::credential::invocation::{Invocation, Services};
 use crate::credential::recovery::replace_if_rejected;
-use crate::credential::{refresh, version_probe};
+use crate::credential::{obtain, version_probe};
 use crate::error::UsageError;
 use crate::kubernetes::target::Resolver;
 use crate::logging;
@@ -93,7 +93,7 @@ pub fn get_credential(
 }
 
 /// Returns the credential from the first step that has one: an [`emergency`] session, the
-/// [`cache`], a [`refresh`] of the session, or a login.
+/// [`cache`], or a new one, which [`obtain`] gets from the session or by a login.
 ///
 /// Every kubectl command waits for this, so a cached credential is returned without threads or
 /// network access, unless the same process asks for it twice.
@@ -117,7 +117,7 @@ fn run_steps(
         return Err(Error::AlreadyReported);
     }
 
-    background::restart_if_needed(&ctx, &cached);
+    renewal_process::restart_if_needed(&ctx, &cached);
     if let Cached::Fresh(cached) = cached {
         groups::report_loss(&ctx, &cached);
         return replace_if_rejected(invocation, &ctx, caller.id(), cached);
@@ -134,7 +134,7 @@ fn run_steps(
         wait::enable_notices();
     }
 
-    let issued = block_on(refresh::renew_or_log_in(&ctx, cached.valid()))??;
+    let issued = block_on(obtain::renew_or_log_in(&ctx, cached.valid()))??;
     groups::report_loss(&ctx, &issued);
     invocation.select(issued)
 }

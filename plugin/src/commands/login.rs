@@ -2,8 +2,8 @@
 
 use gatepass_client::auth::context::{AuthContext, stored_session};
 use gatepass_client::auth::credential::Credential;
+use gatepass_client::auth::credential_renewal::renew;
 use gatepass_client::auth::login::{self, LoginOptions, lock_login, log_in, stored_fingerprint};
-use gatepass_client::auth::renewal::renew;
 use gatepass_client::config::settings::{ConfigFile, Settings, SettingsError, TargetOptions};
 use gatepass_client::config::trusted_issuers::TrustedIssuersFile;
 use gatepass_client::error::Error;

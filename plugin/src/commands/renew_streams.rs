@@ -3,12 +3,12 @@
 
 use std::cell::RefCell;
 
-use gatepass_client::auth::background::roster::Roster;
-use gatepass_client::auth::background::turn;
 use gatepass_client::auth::cache;
 use gatepass_client::auth::context::{AuthContext, Purpose, TrustedContext};
 use gatepass_client::auth::credential::Credential;
-use gatepass_client::auth::renewal::renew;
+use gatepass_client::auth::credential_renewal::renew;
+use gatepass_client::auth::renewal_process::roster::Roster;
+use gatepass_client::auth::renewal_process::turn;
 use gatepass_client::auth::streams::{Lease, Progress, keep_open};
 use gatepass_client::config::settings::{Settings, TargetOptions};
 use gatepass_client::error::Error;

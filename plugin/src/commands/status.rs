@@ -7,7 +7,7 @@ use std::io::Write;
 use gatepass_client::auth::attempts::Attempts;
 use gatepass_client::auth::context::stored_session;
 use gatepass_client::auth::credential::{Credential, Freshness, Origin};
-use gatepass_client::auth::{advice, background};
+use gatepass_client::auth::{advice, renewal_process};
 use gatepass_client::config::settings::Settings;
 use gatepass_client::config::trusted_issuers::{TrustedIssuer, TrustedIssuersFile};
 use gatepass_client::error::Error;
@@ -48,7 +48,7 @@ struct StatusRow {
     failure: Option<String>,
     /// The process that keeps streams open, if it is running or has failed.
     #[serde(skip_serializing_if = "Option::is_none")]
-    background_renewal: Option<background::Record>,
+    background_renewal: Option<renewal_process::Record>,
 }
 
 #[derive(Default, Serialize)]
@@ -193,7 +193,7 @@ fn build_row(
     let credential = cached
         .zip(stored)
         .and_then(|(cached, stored)| credential_row(cached, stored.backend, now));
-    let background_renewal = background::state(store, &entry).filter(|record| {
+    let background_renewal = renewal_process::state(store, &entry).filter(|record| {
         let has_failed =
             record.progress.failure.is_some() && session.state == SessionState::Present;
         record.pid.is_some() || has_failed

@@ -14,8 +14,8 @@ use gatepass_client::os::paths::Paths;
 use gatepass_client::os::terminal::Ui;
 use gatepass_client::store::{Entry, Store, StoreError};
 
+use super::obtain;
 use super::recipient::Recipient;
-use super::refresh;
 use crate::break_glass::emergency::{self, CredentialRequest, Emergency};
 use crate::kubernetes::target::Target;
 
@@ -119,7 +119,7 @@ impl Invocation {
             cached => cached.valid(),
         };
 
-        if let Some(credential) = refresh::without_session(&ctx, fallback.as_ref()).await? {
+        if let Some(credential) = obtain::without_session(&ctx, fallback.as_ref()).await? {
             return self.select(credential);
         }
 
@@ -133,6 +133,6 @@ impl Invocation {
     /// Gets a credential from the stored session, or else by a login.
     pub async fn refresh_or_log_in(&self, services: Services<'_>) -> Result<Credential, Error> {
         let ctx = &self.auth_context(services)?;
-        refresh::renew_or_log_in(ctx, cache::load(ctx).valid()).await
+        obtain::renew_or_log_in(ctx, cache::load(ctx).valid()).await
     }
 }

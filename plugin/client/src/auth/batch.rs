@@ -14,9 +14,9 @@ use tokio::sync::OnceCell;
 
 use crate::auth::context::{AuthContext, TrustedContext};
 use crate::auth::credential::Credential;
+use crate::auth::credential_renewal::with_session;
 use crate::auth::exchange::{self, Scope};
 use crate::auth::login::check_settings;
-use crate::auth::renewal::with_session;
 use crate::config::settings::IssuerUrl;
 use crate::config::trusted_issuers::{TrustError, TrustedIssuer, TrustedIssuersFile};
 use crate::error::{CommandError, Error};
@@ -188,7 +188,7 @@ impl Batch {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::auth::renewal::tests::expired_session;
+    use crate::auth::credential_renewal::tests::expired_session;
     use crate::testing::fake_home::{FakeHome, UNREACHABLE_URL};
 
     #[tokio::test]

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use serde_json::Value;
 
 use crate::auth::attempts;
-use crate::auth::background::roster;
+use crate::auth::renewal_process::roster;
 use crate::os::paths::Paths;
 use crate::os::state_file::StateFile;
 use crate::store::{Store, StoreError, is_credential_from};

@@ -33,7 +33,7 @@ pub use workload::{WorkloadError, credential as workload_credential};
 use crate::auth::attempts::Stage;
 use crate::auth::context::{AuthContext, TrustedContext};
 use crate::auth::credential::Credential;
-use crate::auth::{background, exchange, store};
+use crate::auth::{exchange, renewal_process, store};
 use crate::config::ca_expiry;
 use crate::config::settings::Settings;
 use crate::config::trusted_issuers::TrustedIssuer;
@@ -243,7 +243,7 @@ pub async fn log_in<'a>(
     // does not prompt the user again.
     let refreshed = trust::refresh_pins(ctx, args).await;
     let (ctx, idp, flow) = refreshed.inspect_err(|error| ctx.attempts().record_failure(error))?;
-    background::warn_before_login(&ctx).await;
+    renewal_process::warn_before_login(&ctx).await;
 
     let stage = Cell::new(Stage::BeforePrompt);
     let pending = PendingLogin::new(&ctx);

@@ -1,8 +1,8 @@
 //! Stores a new credential in the keyring.
 
-use crate::auth::background;
 use crate::auth::context::{AuthContext, TrustedContext};
 use crate::auth::credential::Credential;
+use crate::auth::renewal_process;
 use crate::error::Error;
 use crate::session::Session;
 
@@ -18,7 +18,7 @@ pub(crate) enum Stored {
 pub fn keep_credential(ctx: &AuthContext<'_>, credential: &Credential) {
     ctx.save_credential(credential);
     if credential.requires_renewal() {
-        background::start(ctx);
+        renewal_process::start(ctx);
     }
 }
 

@@ -1,8 +1,8 @@
 //! Checks the background process that keeps shells open at gateways that require renewals.
 
 use gatepass_client::auth::advice;
-use gatepass_client::auth::background::{self, Record};
 use gatepass_client::auth::credential::{Credential, Freshness};
+use gatepass_client::auth::renewal_process::{self, Record};
 use gatepass_client::config::trusted_issuers::TrustedIssuer;
 use gatepass_client::session::Session;
 use gatepass_client::store::Store;
@@ -42,7 +42,7 @@ fn check_process(
 ) -> Option<CheckResult> {
     let url = &trusted.url;
     let entry = trusted.credential_entry(profile);
-    let Record { pid, progress } = background::state(store, &entry)?;
+    let Record { pid, progress } = renewal_process::state(store, &entry)?;
 
     if let Some(failure) = progress.failure {
         let message = format!(

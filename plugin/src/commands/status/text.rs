@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use gatepass_client::auth::{background, groups};
+use gatepass_client::auth::{groups, renewal_process};
 use gatepass_client::config::settings::Environment;
 use gatepass_client::os::paths::Paths;
 use gatepass_client::text::escape::{self, Escaped};
@@ -255,7 +255,7 @@ fn describe_session(session: &SessionRow) -> String {
     parts.join(", ")
 }
 
-fn describe_renewal(background::Record { pid, progress }: &background::Record) -> String {
+fn describe_renewal(renewal_process::Record { pid, progress }: &renewal_process::Record) -> String {
     let mut renewal = match pid {
         Some(pid) => format!(
             "in the background (process {pid}), open requests: {}",

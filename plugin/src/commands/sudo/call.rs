@@ -3,8 +3,8 @@
 use gatepass_api::sudo::{Action, SudoCall, SudoRequest};
 use gatepass_api::{Code, Token};
 use gatepass_client::auth::context::TrustedContext;
+use gatepass_client::auth::credential_renewal::with_session;
 use gatepass_client::auth::login::{Confirmation, confirm};
-use gatepass_client::auth::renewal::with_session;
 use gatepass_client::error::{CommandError, Error};
 use gatepass_client::issuer::{IssuerError, IssuerRequest};
 use gatepass_client::keys::sha256_base64url;

@@ -20,7 +20,7 @@ use url::Url;
 use super::{FlowInput, LoginOptions, opens_browser};
 use crate::auth::attempts::Stage;
 use crate::auth::context::AuthContext;
-use crate::auth::renewal::NO_SESSION;
+use crate::auth::credential_renewal::NO_SESSION;
 use crate::config::trusted_issuers::TrustedIssuer;
 use crate::error::Error;
 use crate::oidc::ErrorKind;

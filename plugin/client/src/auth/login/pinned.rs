@@ -4,7 +4,7 @@
 use std::cell::OnceCell;
 
 use crate::auth::context::TrustedContext;
-use crate::auth::renewal;
+use crate::auth::credential_renewal;
 use crate::error::Error;
 use crate::session::Session;
 
@@ -37,7 +37,7 @@ impl PinnedSession {
             self.check_same_login(session).map(|()| response)
         };
 
-        match renewal::with_session(ctx, request_and_pin).await {
+        match credential_renewal::with_session(ctx, request_and_pin).await {
             Err(Error::LoginRequired { why, .. }) if self.get().is_some() => {
                 Err(Error::SessionEnded(why))
             }

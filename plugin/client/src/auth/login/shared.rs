@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{LoggedIn, LoginOptions, Trigger, lock_login, log_in};
 use crate::auth::cache;
 use crate::auth::context::TrustedContext;
-use crate::auth::renewal::renew;
+use crate::auth::credential_renewal::renew;
 use crate::error::Error;
 use crate::os::platform::kubectl_run_time;
 

@@ -2,10 +2,10 @@ use gatepass_api::gateway::{Authentication, BearerTokens, renewal};
 use serde_json::json;
 
 use super::{cluster_and_home, context};
-use crate::auth::background::roster::Roster;
 use crate::auth::context::TrustedContext;
 use crate::auth::credential::{Credential, Origin};
 use crate::auth::login::{self, LoginNeed, LoginOptions, Trigger, lock_login, log_in};
+use crate::auth::renewal_process::roster::Roster;
 use crate::auth::streams::Progress;
 use crate::error::Error;
 use crate::oidc::{ErrorKind, account_name};

@@ -1,6 +1,6 @@
 use std::fs;
 
-use gatepass_client::auth::background::roster::Roster;
+use gatepass_client::auth::renewal_process::roster::Roster;
 use gatepass_client::testing::fake_home::UNREACHABLE_URL;
 
 use super::*;

@@ -1,5 +1,5 @@
 use super::*;
-use crate::auth::background::state;
+use crate::auth::renewal_process::state;
 use crate::auth::streams::Failure;
 use crate::error::Error;
 use crate::os::paths::create_private_dir;

@@ -24,8 +24,8 @@ async fn log_in(ctx: &TrustedContext<'_>) -> Result<Credential, Error> {
 
 async fn obtain(ctx: &AuthContext<'_>) -> Result<Credential, Error> {
     match trust_and_renew(ctx, cache::load(ctx).valid()).await? {
-        Refreshed::Credential(credential) => Ok(credential),
-        Refreshed::LoginNeeded(need) => panic!("a login would start: {}", need.reason),
+        Outcome::Credential(credential) => Ok(credential),
+        Outcome::LoginNeeded(need) => panic!("a login would start: {}", need.reason),
     }
 }
 
@@ -116,7 +116,7 @@ async fn advises_on_locked_keychain_once_and_before_the_login() {
 
     let outcome = trust_and_renew(&home.context(), None).await;
 
-    assert!(matches!(outcome, Ok(Refreshed::LoginNeeded(_))));
+    assert!(matches!(outcome, Ok(Outcome::LoginNeeded(_))));
     assert_eq!(advice_count(), 1);
     assert!(!home.trusted(|_| {}).save_session(&session, "session"));
     assert_eq!(advice_count(), 1);

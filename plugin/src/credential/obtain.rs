@@ -4,14 +4,14 @@ use std::io::{self, IsTerminal as _};
 
 use gatepass_client::auth::context::AuthContext;
 use gatepass_client::auth::credential::Credential;
+use gatepass_client::auth::credential_renewal::renew_or_use_cached;
 use gatepass_client::auth::login::{self, LoginNeed, WorkloadError};
-use gatepass_client::auth::renewal::renew_or_use_cached;
 use gatepass_client::error::Error;
 
 use crate::scoped::ancestor;
 
 #[must_use]
-enum Refreshed<'a> {
+enum Outcome<'a> {
     /// A new credential, or the cached one if the renewal failed.
     Credential(Credential),
     LoginNeeded(LoginNeed<'a>),
@@ -24,8 +24,8 @@ pub async fn renew_or_log_in(
     fallback: Option<Credential>,
 ) -> Result<Credential, Error> {
     match trust_and_renew(ctx, fallback).await? {
-        Refreshed::Credential(renewed) => Ok(renewed),
-        Refreshed::LoginNeeded(need) => {
+        Outcome::Credential(renewed) => Ok(renewed),
+        Outcome::LoginNeeded(need) => {
             let credential = login::once(need).await?.exchange_and_store().await?;
             if ctx.ui.interactive() && io::stderr().is_terminal() {
                 ctx.say(&format!("logged in as {}", credential.username));
@@ -38,18 +38,18 @@ pub async fn renew_or_log_in(
 async fn trust_and_renew<'a>(
     ctx: &AuthContext<'a>,
     fallback: Option<Credential>,
-) -> Result<Refreshed<'a>, Error> {
+) -> Result<Outcome<'a>, Error> {
     // The earlier `refuse_under_lend_fast` misses a parent `lend` process if `XDG_STATE_HOME` was
     // not inherited, so run the full check.
     ancestor::refuse_descendant()?;
     if let Some(credential) = without_session(ctx, fallback.as_ref()).await? {
-        return Ok(Refreshed::Credential(credential));
+        return Ok(Outcome::Credential(credential));
     }
 
     let ctx = login::ensure_trusted(ctx).await?;
     let renewal = renew_or_use_cached(&ctx, fallback).await?;
     let error = match renewal.credential {
-        Ok(credential) => return Ok(Refreshed::Credential(credential)),
+        Ok(credential) => return Ok(Outcome::Credential(credential)),
         Err(error) => error,
     };
 
@@ -69,7 +69,7 @@ async fn trust_and_renew<'a>(
         }
         error => return Err(error),
     };
-    Ok(Refreshed::LoginNeeded(LoginNeed {
+    Ok(Outcome::LoginNeeded(LoginNeed {
         ctx,
         reason,
         old_fingerprint: renewal.fingerprint,

@@ -40,7 +40,7 @@ mod tests {
     use std::cell::RefCell;
 
     use super::*;
-    use crate::auth::background::roster::Roster;
+    use crate::auth::renewal_process::roster::Roster;
     use crate::testing::fake_home::{FakeHome, UNREACHABLE_URL};
 
     #[tokio::test(start_paused = true)]
