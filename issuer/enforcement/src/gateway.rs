@@ -349,9 +349,10 @@ impl Gateway {
         })
     }
 
-    /// Keeps open the requests that a verified renewal applies to, and returns their number.
-    pub fn renew(&self, renewal: &GatewayCredential) -> usize {
-        self.registry.renew(renewal)
+    /// Keeps open the requests that a verified renewal applies to, and returns their number. See
+    /// [`GatewayCredential::renewed_until`].
+    pub fn renew(&self, renewal: &GatewayCredential, earlier_session: Option<&str>) -> usize {
+        self.registry.renew(renewal, earlier_session)
     }
 
     /// The OIDC issuer URLs of the providers that have a request whose renewal is late.

@@ -9,6 +9,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::{Extension, Json};
 use gatepass_api::Code;
 use gatepass_api::gateway::renewal::{RenewalRequest, RenewalResponse};
+use gatepass_api::revocation::is_session_id;
 use gatepass_core::flows::credential::{AccessDenied, CredentialError};
 use gatepass_enforcement::gateway::Gateway;
 
@@ -35,7 +36,8 @@ pub(super) async fn renew_everywhere(
     } = apply(&app, &gateway, &context)?;
     let cluster = Arc::clone(&context.config.cluster);
 
-    // Forward only the token, without any padding that the client has added.
+    // Forward the request without any padding that the client has added. A replica that does not
+    // know `earlierSession` refuses it, and rightly counts as missing.
     drop(context);
     let body = serde_json::to_vec(&request).expect("a request is plain JSON");
     let forwarded = || {
@@ -57,9 +59,11 @@ pub(super) async fn renew_everywhere(
     response.open_requests = counts.values().sum();
     response.missing_replicas = missing.len();
 
-    // Tell the client to stop, because its token is of no further use.
+    // Tell the client to stop if its token is of no further use. A missing replica may have a
+    // request that it keeps open during an outage of the identity provider.
+    let is_nothing_open = response.open_requests == 0 && missing.is_empty();
     if let Some(expired) = overdue
-        && response.open_requests == 0
+        && is_nothing_open
     {
         return Err(Problem::new(Code::NotPermitted, expired));
     }
@@ -91,13 +95,7 @@ fn apply(app: &App, gateway: &Gateway, context: &RequestContext) -> Result<Appli
         .renewal_grace
         .ok_or_else(|| Problem::new(Code::NotFound, "this gateway does not require renewals"))?;
 
-    // Discard the parser's error, which could quote the token.
-    let request: RenewalRequest = serde_json::from_slice(&context.body).map_err(|_| {
-        Problem::new(
-            Code::MalformedRequest,
-            "the body must be a JSON object with only the member `token`",
-        )
-    })?;
+    let request = parse(&context.body)?;
 
     let now = (app.clock)();
     let renewal = cluster.authenticate_renewal(request.token.expose(), &app.revocations, now);
@@ -108,11 +106,28 @@ fn apply(app: &App, gateway: &Gateway, context: &RequestContext) -> Result<Appli
     })?;
 
     let mut response = RenewalResponse::default();
-    response.open_requests = gateway.renew(&renewal);
+    response.open_requests = gateway.renew(&renewal, request.earlier_session.as_deref());
     response.grace_seconds = grace.as_secs().try_into().unwrap_or(u32::MAX);
     Ok(Applied {
         request,
         response,
         overdue: renewal.check_expiry(now - grace).err(),
     })
+}
+
+fn parse(body: &[u8]) -> Result<RenewalRequest, Problem> {
+    // Discard the parser's error, which could quote the token.
+    let request: RenewalRequest = serde_json::from_slice(body).map_err(|_| {
+        Problem::new(
+            Code::MalformedRequest,
+            "the body must be a JSON object with only the member `token`, and optionally \
+             `earlierSession`",
+        )
+    })?;
+
+    if !request.earlier_session.as_deref().is_none_or(is_session_id) {
+        let detail = "`earlierSession` must be a session ID";
+        return Err(Problem::new(Code::MalformedRequest, detail));
+    }
+    Ok(request)
 }

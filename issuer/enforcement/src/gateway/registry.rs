@@ -179,11 +179,15 @@ impl Registry {
 
     /// Applies a verified renewal to the user's requests, and returns the number that it keeps
     /// open.
-    pub(super) fn renew(&self, renewal: &GatewayCredential) -> usize {
+    pub(super) fn renew(
+        &self,
+        renewal: &GatewayCredential,
+        earlier_session: Option<&str>,
+    ) -> usize {
         let user = self.user(renewal);
         let mut count = 0;
         for group in lock(&user.groups).iter() {
-            if let Some(until) = group.credential.renewed_until(renewal) {
+            if let Some(until) = group.credential.renewed_until(renewal, earlier_session) {
                 count += group.requests.len();
                 for request in &group.requests {
                     request.renew_until(until);

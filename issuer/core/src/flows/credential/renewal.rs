@@ -3,7 +3,7 @@
 //! provider has disabled are closed.
 //!
 //! A renewal moves only this deadline. [`Cluster::authorize`] still applies to the credential that
-//! opened the request.
+//! opened the request, also after a later login has taken over the renewals.
 
 use std::time::Duration;
 
@@ -34,15 +34,20 @@ impl Cluster {
 impl GatewayCredential {
     /// If `renewal` keeps this credential's requests open, returns the expiry that it gives them.
     /// That is the renewal's own expiry, so presenting a token again gains nothing.
-    pub fn renewed_until(&self, renewal: &Self) -> Option<Timestamp> {
+    ///
+    /// A renewal applies to its own session or, if it names an `earlier_session`, only to that one.
+    pub fn renewed_until(
+        &self,
+        renewal: &Self,
+        earlier_session: Option<&str>,
+    ) -> Option<Timestamp> {
         let (old, new) = (self.login()?, renewal.login()?);
 
-        // The session ID of a scoped credential depends only on its login and key, so an hour-long
-        // `sudo` token could share it with a delegation.
-        let are_unscoped = old.scope.is_none() && new.scope.is_none();
-        let are_delegations = self.delegation().is_some() && renewal.delegation().is_some();
-        let is_same_kind = are_unscoped || are_delegations;
-        if old.session != new.session || !is_same_kind {
+        let is_for_this_session = match earlier_session {
+            None => old.session == new.session && self.has_same_kind_of_scope(renewal),
+            Some(earlier) => old.session == earlier && old.can_be_handed_over_to(new),
+        };
+        if !is_for_this_session {
             return None;
         }
 
@@ -83,6 +88,15 @@ impl GatewayCredential {
         (now >= login.not_after.max(renewed_until)).then_some(&login.provider)
     }
 
+    /// The session ID of a scoped credential depends only on its login and key, so an hour-long
+    /// `sudo` token could share it with a delegation.
+    fn has_same_kind_of_scope(&self, other: &Self) -> bool {
+        let is_unscoped = |it: &Self| it.login().is_some_and(|login| login.scope.is_none());
+        let are_delegations = self.delegation().is_some() && other.delegation().is_some();
+
+        (is_unscoped(self) && is_unscoped(other)) || are_delegations
+    }
+
     fn login_to_renew(&self) -> Option<&Login> {
         match &self.origin {
             // Each certificate of a workload is a session of its own, so it cannot be renewed.
@@ -90,6 +104,16 @@ impl GatewayCredential {
             Origin::Login(login) => Some(login),
             Origin::Emergency(_) => None,
         }
+    }
+}
+
+impl Login {
+    /// Only a user's regular session passes to another one, and only within one account. CI jobs
+    /// can share a subject without belonging together.
+    fn can_be_handed_over_to(&self, successor: &Self) -> bool {
+        let is_regular = |login: &Self| login.scope.is_none() && !login.is_workload;
+
+        self.subject_id == successor.subject_id && is_regular(self) && is_regular(successor)
     }
 }
 
@@ -128,6 +152,13 @@ mod tests {
         credential
     }
 
+    fn login_of(credential: &mut GatewayCredential) -> &mut Login {
+        match &mut credential.origin {
+            Origin::Login(login) => login,
+            Origin::Emergency(_) => panic!("the credential comes from no login"),
+        }
+    }
+
     #[test]
     fn renewal_needs_same_session_and_username_and_all_groups() {
         let opened = credential("laptop", at(600), Value::Null);
@@ -141,7 +172,11 @@ mod tests {
             let mut renewal = credential(session, at(1200), Value::Null);
             renewal.identity.username = username.into();
             renewal.identity.groups = groups.iter().map(|group| (*group).to_owned()).collect();
-            assert_eq!(opened.renewed_until(&renewal), expected, "{renewal:?}");
+            assert_eq!(
+                opened.renewed_until(&renewal, None),
+                expected,
+                "{renewal:?}"
+            );
         }
     }
 
@@ -159,15 +194,65 @@ mod tests {
         let renews = credentials.each_ref().map(|opened| {
             credentials
                 .iter()
-                .position(|renewal| opened.renewed_until(renewal).is_some())
+                .position(|renewal| opened.renewed_until(renewal, None).is_some())
         });
         assert_eq!(renews, [Some(0), Some(1), None, None]);
         assert!(credentials[2..].iter().all(|renewal| {
             credentials
                 .iter()
-                .all(|opened| opened.renewed_until(renewal).is_none())
+                .all(|opened| opened.renewed_until(renewal, None).is_none())
         }));
-        assert_eq!(credentials[0].renewed_until(&credentials[1]), None);
+        assert_eq!(credentials[0].renewed_until(&credentials[1], None), None);
+    }
+
+    #[test]
+    fn handover_applies_only_to_the_named_session() {
+        let renewal = credential("second", at(1200), Value::Null);
+
+        for (session, expected) in [("first", Some(at(1200))), ("second", None), ("other", None)] {
+            let opened = credential(session, at(600), Value::Null);
+            let renewed_until = opened.renewed_until(&renewal, Some("first"));
+            assert_eq!(renewed_until, expected, "{session}");
+        }
+    }
+
+    #[test]
+    fn handover_needs_same_account_and_username_and_all_groups() {
+        let opened = credential("first", at(600), Value::Null);
+        let changes: [fn(&mut GatewayCredential); 3] = [
+            |renewal| login_of(renewal).subject_id = "another-account".into(),
+            |renewal| renewal.identity.username = "renamed".into(),
+            |renewal| renewal.identity.groups = vec!["dev".into(), "new".into()],
+        ];
+
+        for change in changes {
+            let mut renewal = credential("second", at(1200), Value::Null);
+            change(&mut renewal);
+            let renewed_until = opened.renewed_until(&renewal, Some("first"));
+            assert_eq!(renewed_until, None, "{renewal:?}");
+        }
+    }
+
+    #[test]
+    fn only_regular_sessions_are_handed_over() {
+        let sudo =
+            json!({"role": "admin", "reason": "", "request": "", "approvedBy": [], "until": 3600});
+        let delegation = json!({"by": "agent", "until": 3600});
+        let purposes = [Value::Null, delegation, sudo, json!({"browser": "web"})];
+        let mut credentials = Vec::from(purposes.map(|it| credential("first", at(600), it)));
+        let mut workload = credentials[0].clone();
+        login_of(&mut workload).is_workload = true;
+        credentials.push(workload);
+
+        for (opened_index, opened) in credentials.iter().enumerate() {
+            for (renewal_index, renewal) in credentials.iter().enumerate() {
+                assert_eq!(
+                    opened.renewed_until(renewal, Some("first")).is_some(),
+                    (opened_index, renewal_index) == (0, 0),
+                    "{opened:?} by {renewal:?}"
+                );
+            }
+        }
     }
 
     #[test]
@@ -218,9 +303,7 @@ mod tests {
     #[test]
     fn workload_is_exempt() {
         let mut workload = credential("job", at(600), Value::Null);
-        if let Origin::Login(login) = &mut workload.origin {
-            login.is_workload = true;
-        }
+        login_of(&mut workload).is_workload = true;
         assert_eq!(workload.check_renewed(at(0), GRACE, at(86_400)), Ok(()));
     }
 }

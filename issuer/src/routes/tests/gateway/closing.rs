@@ -124,7 +124,7 @@ impl Listener {
     fn present_renewal(&self) {
         let config = self.fixture.issuer.app.config.load();
         let renewal = config.cluster.authenticate_token(&self.token).unwrap();
-        self.fixture.gateway.renew(&renewal);
+        self.fixture.gateway.renew(&renewal, None);
     }
 
     pub(super) async fn close_requests(&mut self, cause: Cause) {

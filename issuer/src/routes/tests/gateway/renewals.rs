@@ -30,6 +30,13 @@ impl Watch {
         Self::open_as(fixture, ExchangeRequest::new()).await
     }
 
+    async fn open_with_missing_replica() -> Self {
+        Self::open_with(|yaml| {
+            yaml.replace("\nlisten:", "\nlisten:\n  replicas: ['127.0.0.1:1']") + REQUIRED
+        })
+        .await
+    }
+
     /// Alice logs in at a real server, whose token endpoint responds with this status.
     async fn open_with_provider(status: u16) -> (Self, Disk) {
         let provider = FakeProvider::start().await;
@@ -82,9 +89,27 @@ impl Watch {
         issued.assert_issued()["pass"].as_str().unwrap().into()
     }
 
+    /// Alice logs in again. Returns the ID of the session that opened the watch.
+    fn log_in_again(&mut self) -> String {
+        self.login = ExchangeRequest::new();
+
+        let cluster = &self.fixture.issuer.app.config.load().cluster;
+        let opened = cluster.authenticate_token(&self.fixture.gateway_token);
+        opened.unwrap().session_id().to_owned()
+    }
+
     async fn present(&self, path: &str, token: &str) -> (u16, Value) {
+        self.post(path, &json!({"token": token})).await
+    }
+
+    async fn present_for(&self, path: &str, token: &str, earlier_session: &str) -> (u16, Value) {
+        let body = json!({"token": token, "earlierSession": earlier_session});
+        self.post(path, &body).await
+    }
+
+    async fn post(&self, path: &str, body: &Value) -> (u16, Value) {
         let request = Request::post(path).header("content-type", "application/json");
-        let body = Body::from(json!({"token": token}).to_string());
+        let body = Body::from(body.to_string());
         read_json(
             self.fixture
                 .send_on(request, connection_with_key(None), body)
@@ -155,10 +180,7 @@ async fn renewal_from_client_or_peer_moves_deadline() {
 
 #[tokio::test]
 async fn reports_open_requests_and_missing_replicas() {
-    let watch = Watch::open_with(|yaml| {
-        yaml.replace("\nlisten:", "\nlisten:\n  replicas: ['127.0.0.1:1']") + REQUIRED
-    })
-    .await;
+    let watch = Watch::open_with_missing_replica().await;
     let (_, response) = watch.present(PATHS[0], &watch.fixture.gateway_token).await;
     assert_eq!(
         response,
@@ -189,6 +211,77 @@ async fn other_session_does_not_renew() {
     watch.login = ExchangeRequest::new();
     let token = watch.token_at(500).await;
     watch.assert_no_renewal(&token, 200).await;
+}
+
+#[tokio::test]
+async fn later_login_renews_the_session_that_it_names() {
+    for path in PATHS {
+        let mut watch = Watch::open().await;
+        let earlier = watch.log_in_again();
+        let token = watch.token_at(500).await;
+
+        assert_eq!(watch.present_for(path, &token, &earlier).await.0, 200);
+
+        assert!(watch.is_open_at(1129));
+        assert!(!watch.is_open_at(1130));
+    }
+}
+
+#[tokio::test]
+async fn overdue_token_is_accepted_only_while_the_named_session_has_a_request() {
+    let mut watch = Watch::open().await;
+    let earlier = watch.log_in_again();
+    let overdue = watch.token_at(10).await;
+    let newer = watch.token_at(500).await;
+    watch.present_for(PATHS[0], &newer, &earlier).await;
+    assert!(watch.is_open_at(700));
+
+    assert_eq!(watch.present(PATHS[0], &overdue).await.0, 403);
+    let (_, response) = watch.present_for(PATHS[0], &overdue, &earlier).await;
+    assert_eq!(response["openRequests"], 1);
+
+    *watch.response.body_mut() = Body::empty();
+    assert_eq!(watch.present_for(PATHS[0], &overdue, &earlier).await.0, 403);
+}
+
+#[tokio::test]
+async fn overdue_token_is_accepted_while_a_replica_is_missing() {
+    let mut watch = Watch::open_with_missing_replica().await;
+    *watch.response.body_mut() = Body::empty();
+    watch.is_open_at(700);
+
+    let (_, response) = watch.present(PATHS[0], &watch.fixture.gateway_token).await;
+
+    assert_eq!(
+        response,
+        json!({"openRequests": 0, "missingReplicas": 1, "graceSeconds": 30})
+    );
+}
+
+#[tokio::test]
+async fn handover_does_not_outlast_revocation_of_earlier_session() {
+    let mut watch = Watch::open().await;
+    let earlier = watch.log_in_again();
+    let token = watch.token_at(500).await;
+    watch.revoke(json!({"session": earlier}));
+
+    assert_eq!(watch.present_for(PATHS[0], &token, &earlier).await.0, 200);
+
+    assert!(!watch.is_open_at(500));
+}
+
+#[tokio::test]
+async fn earlier_session_must_be_a_session_id() {
+    let watch = Watch::open().await;
+    let token = &watch.fixture.gateway_token;
+
+    for path in PATHS {
+        for earlier in ["", "alice", &"a".repeat(100_000)] {
+            let (status, problem) = watch.present_for(path, token, earlier).await;
+            assert_eq!(status, 400);
+            assert_eq!(problem["detail"], "`earlierSession` must be a session ID");
+        }
+    }
 }
 
 #[tokio::test]

@@ -97,6 +97,11 @@ pub(super) const ENDLESS: i64 = i32::MAX as i64;
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Event {
     LogIn(Machine, Replica),
+    /// A login after which the machine also renews the streams of its earlier sessions.
+    HandOver(Machine, Replica),
+    /// The first machine presents its latest token for the latest session of the second, which may
+    /// be another user's.
+    RenewFor(Machine, Machine),
     Renew(Machine, Replica),
     RenewWithOldToken(Machine, Replica),
     /// Follows a log.
@@ -126,6 +131,12 @@ impl fmt::Display for Event {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::LogIn(machine, replica) => write!(f, "{machine} logs in at {replica}"),
+            Self::HandOver(machine, replica) => {
+                write!(f, "{machine} logs in at {replica}, and keeps its streams")
+            }
+            Self::RenewFor(machine, other) => {
+                write!(f, "{machine} presents its token for the session of {other}")
+            }
             Self::Renew(machine, replica) => {
                 write!(
                     f,

@@ -106,6 +106,8 @@ impl Generator {
                 .prop_map(move |(user, group)| event(user, group))
                 .boxed()
         };
+        let renew_for = (logins.clone(), logins.clone())
+            .prop_map(|((machine, _), (other, _))| Event::RenewFor(machine, other));
         let rename = user().prop_flat_map(|user| {
             select(user.names()).prop_map(move |name| Event::Rename(user, name))
         });
@@ -141,6 +143,8 @@ impl Generator {
             .prop_map(|((_, replica), incident)| Event::StartIncident(replica, incident));
         let mut choices = vec![
             (6, log_in(user()).boxed()),
+            (4 * streams, by_client(Event::HandOver)),
+            (3 * streams, renew_for.boxed()),
             (1 + 2 * streams, by_client(Event::Renew)),
             (1 + 4 * streams, by_client(Event::RenewWithOldToken)),
             (1 + 4 * streams, by_client(Event::OpenStream)),

@@ -35,6 +35,8 @@ pub(super) struct History {
     accounts: [Account; User::ALL.len()],
     sessions: BTreeMap<Machine, (Session, ClientSession)>,
     credentials: Vec<(Credential, Token)>,
+    /// For each machine, the ID of a credential of each earlier session that it still renews.
+    handed_over: BTreeMap<Machine, BTreeSet<usize>>,
     streams: Vec<(Stream, OpenStream)>,
     retry: Option<Revoke>,
     judge: Judge,
@@ -76,6 +78,7 @@ impl History {
             }),
             sessions: BTreeMap::new(),
             credentials: Vec::new(),
+            handed_over: BTreeMap::new(),
             streams: Vec::new(),
             retry: None,
             judge: Judge::default(),
@@ -143,16 +146,18 @@ impl History {
     async fn apply(&mut self, event: Event) -> Result<(), String> {
         match event {
             Event::LogIn(machine, replica) => {
-                if let Some(claims) = self.new_claims(machine.0) {
-                    let now = self.model.now;
-                    let session = Session {
-                        machine,
-                        login_time: now,
-                        claims,
-                    };
-                    self.sessions
-                        .insert(machine, (session, ClientSession::new(now.unsigned_abs())));
-                    self.request_certificate(machine, replica).await?;
+                self.handed_over.remove(&machine);
+                self.log_in(machine, replica).await?;
+            }
+            Event::HandOver(machine, replica) => {
+                let earlier = self.latest_renewable(machine);
+                self.handed_over.entry(machine).or_default().extend(earlier);
+                self.log_in(machine, replica).await?;
+            }
+            Event::RenewFor(machine, other) => {
+                let ids = [machine, other].map(|machine| self.latest_renewable(machine));
+                if let [Some(id), Some(earlier)] = ids {
+                    self.renew_streams(id, Some(earlier)).await?;
                 }
             }
             Event::Renew(machine, replica) => {
@@ -255,6 +260,22 @@ impl History {
         })
     }
 
+    async fn log_in(&mut self, machine: Machine, replica: Replica) -> Result<(), String> {
+        let Some(claims) = self.new_claims(machine.0) else {
+            return Ok(());
+        };
+
+        let now = self.model.now;
+        let session = Session {
+            machine,
+            login_time: now,
+            claims,
+        };
+        self.sessions
+            .insert(machine, (session, ClientSession::new(now.unsigned_abs())));
+        self.request_certificate(machine, replica).await
+    }
+
     /// Gets a certificate, and renews the machine's streams with it where that is required.
     async fn request_certificate(
         &mut self,
@@ -278,30 +299,55 @@ impl History {
         self.model
             .request_certificate(session, replica, token.is_some());
         let Some(token) = token else { return Ok(()) };
+
+        let id = self.credentials.len();
         let credential = Credential {
-            id: self.credentials.len(),
+            id,
             cluster: replica.0,
             session: session.clone(),
             issued_at: self.model.now,
         };
+        self.credentials.push((credential, token));
+
         if replica.0 == ClusterName::North {
-            for replica in ClusterName::North.replicas() {
-                let is_accepted = self.world.renew_streams(&token, replica).await;
-                if self.model.is_connected(replica) {
-                    let expected = self.model.refuses_request(&credential, replica);
-                    self.judge.check(
-                        "renewal",
-                        format_args!("of {machine} at {replica}"),
-                        expected,
-                        !is_accepted,
-                    )?;
-                }
-                if is_accepted {
-                    self.compare_streams(&credential, replica, true);
-                }
+            self.renew_streams(id, None).await?;
+            for earlier in self.handed_over.get(&machine).cloned().unwrap_or_default() {
+                self.renew_streams(id, Some(earlier)).await?;
             }
         }
-        self.credentials.push((credential, token));
+        Ok(())
+    }
+
+    /// Presents the credential with this ID to each replica, for its own session or for that of the
+    /// credential `earlier`.
+    async fn renew_streams(&mut self, id: usize, earlier: Option<usize>) -> Result<(), String> {
+        let (credential, token) = &self.credentials[id];
+        let session = &self.credentials[earlier.unwrap_or(id)].0.session;
+        let earlier = earlier.map(|earlier| &self.credentials[earlier].1);
+
+        for replica in ClusterName::North.replicas() {
+            let subject = format!("of {} at {replica}", credential.session.machine);
+            let count = self.world.renew_streams(token, earlier, replica).await;
+
+            // Unlike a request, a renewal may have an expired token.
+            if self.model.is_connected(replica) && self.model.now < credential.expires_at() {
+                let expected = self.model.refuses_request(credential, replica);
+                self.judge
+                    .check("renewal", &subject, expected, count.is_none())?;
+            }
+            let Some(count) = count else { continue };
+
+            let mut expected = 0;
+            for stream in streams_at(&mut self.streams, replica) {
+                stream.compare_with(credential);
+                expected += usize::from(stream.renew(credential, session));
+            }
+            if count != expected {
+                return Err(format!(
+                    "the renewal {subject} sustains {count} streams, but must sustain {expected}"
+                ));
+            }
+        }
         Ok(())
     }
 
@@ -325,20 +371,12 @@ impl History {
         )?;
         self.model.present(&credential, replica);
         if let Some(open) = open {
-            self.compare_streams(&credential, replica, false);
+            for stream in streams_at(&mut self.streams, replica) {
+                stream.compare_with(&credential);
+            }
             self.streams.push((Stream::new(credential, replica), open));
         }
         Ok(())
-    }
-
-    fn compare_streams(&mut self, credential: &Credential, replica: Replica, is_renewal: bool) {
-        for (stream, _) in self
-            .streams
-            .iter_mut()
-            .filter(|(stream, _)| stream.replica == replica)
-        {
-            stream.compare_with(credential, is_renewal);
-        }
     }
 
     async fn log_out(&mut self, machine: Machine, replica: Replica) -> Result<(), String> {
@@ -403,6 +441,12 @@ impl History {
         })
     }
 
+    /// The ID of the machine's latest credential in the cluster that requires renewals.
+    fn latest_renewable(&self, machine: Machine) -> Option<usize> {
+        let (credential, _) = self.latest_credential(machine, &[ClusterName::North])?;
+        Some(credential.id)
+    }
+
     /// The target for the model and for the world; `None` if the machine has no certificate.
     fn resolve(&self, target: Target, selection: Selection) -> Option<(Revoked, api::Target)> {
         Some(match target {
@@ -437,4 +481,12 @@ impl History {
             }
         })
     }
+}
+
+fn streams_at(
+    streams: &mut [(Stream, OpenStream)],
+    replica: Replica,
+) -> impl Iterator<Item = &mut Stream> {
+    let streams = streams.iter_mut().map(|(stream, _)| stream);
+    streams.filter(move |stream| stream.replica == replica)
 }

@@ -628,18 +628,34 @@ impl Stream {
     }
 
     /// The stream's replica has accepted a credential, in a request or as a renewal. *Credential
-    /// lifetime*, and *Close shells when an account is disabled*.
-    pub(super) fn compare_with(&mut self, other: &Credential, is_renewal: bool) {
+    /// lifetime.*
+    pub(super) fn compare_with(&mut self, other: &Credential) {
         let old = &self.credential.session.claims;
         let new = &other.session.claims;
         let is_same_session = self.credential.session.login_time == other.session.login_time;
-        if old.name == new.name && old.groups.is_subset(&new.groups) {
-            if is_renewal && is_same_session {
-                self.renewed_until = self.renewed_until.max(other.expires_at());
-            }
-        } else if old.user == new.user && old.issued_at < new.issued_at {
+        if !new.grants_all_of(old) && old.user == new.user && old.issued_at < new.issued_at {
             self.has_lost_permissions |= is_same_session || old.name == new.name;
         }
+    }
+
+    /// The stream's replica has accepted a renewal for `session`. Returns whether it applies to the
+    /// stream. It never applies to a stream of another account or of a lost group, and
+    /// [`Model::closes`] ignores it for a revoked session. *Close shells when an account is
+    /// disabled.*
+    pub(super) fn renew(&mut self, renewal: &Credential, session: &Session) -> bool {
+        let own = &self.credential.session;
+        let applies = own.login_time == session.login_time
+            && renewal.session.claims.grants_all_of(&own.claims);
+        if applies {
+            self.renewed_until = self.renewed_until.max(renewal.expires_at());
+        }
+        applies
+    }
+}
+
+impl Claims {
+    fn grants_all_of(&self, other: &Self) -> bool {
+        (self.user, self.name) == (other.user, other.name) && self.groups.is_superset(&other.groups)
     }
 }
 

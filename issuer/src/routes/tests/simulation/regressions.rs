@@ -191,3 +191,37 @@ fn block_that_is_lifted_or_expires_admits_only_new_logins() {
         ]);
     }
 }
+
+#[test]
+fn handover_keeps_a_stream_until_its_session_is_revoked() {
+    replay(&[
+        LogIn(LAPTOP, NORTH),
+        OpenWatch(LAPTOP, NORTH),
+        Wait(400),
+        LogIn(DESKTOP, NORTH),
+        RenewFor(DESKTOP, LAPTOP),
+        Wait(400),
+        LogOut(LAPTOP, NORTH),
+        RenewFor(DESKTOP, LAPTOP),
+        Wait(5),
+    ]);
+}
+
+#[test]
+fn handover_sustains_no_stream_of_another_account_or_of_a_lost_group() {
+    let bob = Machine(Bob, Laptop);
+    replay(&[
+        Join(Ann, "oncall"),
+        LogIn(LAPTOP, NORTH),
+        OpenWatch(LAPTOP, NORTH),
+        Rename(Ann, "idp:zoe"),
+        Rename(Bob, "idp:ann"),
+        Join(Bob, "oncall"),
+        LogIn(bob, NORTH),
+        RenewFor(bob, LAPTOP),
+        Rename(Bob, "idp:bob"),
+        Rename(Ann, "idp:ann"),
+        Leave(Ann, "oncall"),
+        HandOver(LAPTOP, NORTH),
+    ]);
+}

@@ -288,12 +288,22 @@ impl World {
         Some(Token { text, verified })
     }
 
-    /// Returns whether the replica accepted the renewal.
-    pub(super) async fn renew_streams(&self, token: &Token, replica: Replica) -> bool {
-        let body = json!({"token": token.text});
-        self.post(replica, "/v1/renewals/here", &body, None)
-            .await
-            .is_some()
+    /// Renews the streams of the token's session, or of the session of `earlier`. If the replica
+    /// accepts that, returns the number of streams that it has renewed.
+    pub(super) async fn renew_streams(
+        &self,
+        token: &Token,
+        earlier: Option<&Token>,
+        replica: Replica,
+    ) -> Option<usize> {
+        let mut body = json!({"token": token.text});
+        if let Some(earlier) = earlier {
+            body["earlierSession"] = earlier.verified.session_id().into();
+        }
+
+        let response = self.post(replica, "/v1/renewals/here", &body, None).await?;
+        let (_replica_id, count): (u64, usize) = serde_json::from_value(response).unwrap();
+        Some(count)
     }
 
     /// Returns whether the logout succeeded.
