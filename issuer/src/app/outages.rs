@@ -5,8 +5,7 @@
 //! a disabled account.
 //!
 //! Once a stream's certificate has expired without a renewal, the replica probes the provider's
-//! token endpoint. No response, or a status from 500 to 599, restarts the stream's grace period.
-//! Until that endpoint has responded to the replica once, the discovery document decides instead.
+//! token endpoint. An outage restarts the stream's grace period.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -1,7 +1,6 @@
 //! Fetches and caches the identity providers' signing keys (JWKS).
 
 mod fetch;
-mod probe;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,6 +15,8 @@ use gatepass_core::token::idp::IdentityProvider;
 use serde_json::{Map, Value};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
+
+use super::probe::Probe;
 
 /// The minimum interval between fetches from one provider, including failed ones.
 const COOLDOWN: Duration = Duration::from_secs(10);
@@ -50,7 +51,7 @@ struct Source {
     /// Locked during a fetch, so that there is only one at a time.
     last_attempt: Mutex<Option<FetchAttempt>>,
     is_failing: AtomicBool,
-    has_token_endpoint_responded: AtomicBool,
+    probe: Probe,
 }
 
 /// The keys of all identity providers.
@@ -89,14 +90,15 @@ impl JwksSources {
                 return Ok(Arc::clone(existing));
             }
 
+            let fetcher = Fetcher::new(&idp.issuer, idp.certificate_authority.as_deref())?;
             Ok(Arc::new(Source {
                 issuer: idp.issuer.clone(),
                 certificate_authority: idp.certificate_authority.clone(),
-                fetcher: Fetcher::new(&idp.issuer, idp.certificate_authority.as_deref())?,
+                probe: Probe::new(fetcher.client.clone(), fetcher.metadata_url()),
+                fetcher,
                 cache: ArcSwapOption::empty(),
                 last_attempt: Mutex::new(None),
                 is_failing: AtomicBool::new(false),
-                has_token_endpoint_responded: AtomicBool::new(false),
             }))
         };
 
@@ -176,6 +178,16 @@ impl JwksSources {
             .count()
     }
 
+    /// Whether the provider with this OIDC issuer URL cannot refresh its users' tokens now.
+    pub(crate) async fn is_provider_down(&self, issuer: &str) -> bool {
+        let Some(source) = self.sources.iter().find(|source| source.issuer == issuer) else {
+            return false;
+        };
+
+        let token_endpoint = source.token_endpoint();
+        source.probe.is_down(token_endpoint.as_deref()).await
+    }
+
     /// Fetches the keys of the provider at `index`, unless the last attempt was less than 10 s ago.
     /// Returns whether the last attempt succeeded, or `false` if there is no result within
     /// `REFRESH_TIMEOUT`.
@@ -206,8 +218,14 @@ impl JwksSources {
     }
 
     async fn refresh_provider_forever(&self, index: usize) {
+        let source = &self.sources[index];
         loop {
-            let succeeded = self.sources[index].fetch().await;
+            let succeeded = source.fetch().await;
+            if succeeded {
+                let token_endpoint = source.token_endpoint();
+                source.probe.prepare(token_endpoint.as_deref()).await;
+            }
+
             tokio::time::sleep(if succeeded {
                 REFRESH_INTERVAL
             } else {
@@ -225,6 +243,11 @@ impl Source {
             .as_ref()
             .filter(|cached| cached.fetched_at.elapsed() < MAX_CACHE_AGE)?;
         Some(Arc::clone(&cached.keys))
+    }
+
+    fn token_endpoint(&self) -> Option<String> {
+        let cache = self.cache.load_full()?;
+        Some(cache.metadata.get("token_endpoint")?.as_str()?.to_owned())
     }
 
     async fn fetch(&self) -> bool {

@@ -446,16 +446,41 @@ async fn discovery_decides_an_outage_if_the_token_endpoint_has_never_responded()
 }
 
 #[tokio::test]
-async fn token_endpoint_that_stops_responding_is_an_outage() {
+async fn token_endpoint_that_stops_responding_is_an_outage_from_the_first_probe() {
     let provider = FakeProvider::start().await;
     provider.serve_token_endpoint(400);
     let sources = provider.sources();
-    assert!(sources.refresh(0).await);
-    assert!(!sources.is_provider_down(provider.idp.issuer()).await);
+    let refresh_task = tokio::spawn(Arc::clone(&sources).refresh_forever());
+    wait_until(|| sources.sources[0].probe.has_token_endpoint_responded()).await;
+    refresh_task.abort();
 
     provider.advertise_token_endpoint(UNREACHABLE);
     *sources.sources[0].last_attempt.lock().await = None;
     assert!(sources.refresh(0).await);
 
     assert!(sources.is_provider_down(provider.idp.issuer()).await);
+}
+
+#[tokio::test]
+async fn not_found_is_an_outage_only_if_discovery_fails_too() {
+    let provider = FakeProvider::start().await;
+    provider.serve_token_endpoint(400);
+    let sources = provider.sources();
+    assert!(sources.refresh(0).await);
+
+    for (token_status, discovery_status, is_outage) in [
+        (404, 404, true),
+        (404, 503, true),
+        (404, 200, false),
+        (404, 429, false),
+        (400, 404, false),
+    ] {
+        provider.respond_with("/token", token_status, None, "");
+        provider.respond_with(METADATA, discovery_status, None, "");
+        assert_eq!(
+            sources.is_provider_down(provider.idp.issuer()).await,
+            is_outage,
+            "{token_status} and {discovery_status}"
+        );
+    }
 }
