@@ -18,7 +18,7 @@
 //! | [`config`] | `issuer.yaml`, the objects built from it, and reloading |
 //! | [`ca`] | signers, key generation and pod certificates |
 //! | [`statuses`] | writes the status of revocations, including the accounts of a block |
-//! | [`kubernetes`], [`oidc`] | calls to the API server and to identity providers |
+//! | [`kubernetes`], [`oidc`], [`peers`] | calls to the API server, identity providers and replicas |
 //! | `detached` | runs work that outlives its request |
 //! | [`telemetry`] | the log, and findings |
 //!
@@ -34,6 +34,7 @@ pub mod key_rotation;
 pub mod kubernetes;
 pub mod notifications;
 pub mod oidc;
+pub mod peers;
 pub mod routes;
 pub mod statuses;
 pub mod telemetry;

@@ -14,6 +14,7 @@ use crate::config::sections::key_rotation::LoadedKeys;
 use crate::config::serving_chain::ServingChain;
 use crate::config::{Notifications, RuntimeConfig, Web};
 use crate::oidc::jwks::JwksSources;
+use crate::peers::Peers;
 
 /// The objects that request handlers use, built from the active configuration.
 #[derive(Clone)]
@@ -31,6 +32,8 @@ pub struct ActiveConfig {
     pub notifications: Option<Arc<Notifications>>,
     /// The identity providers' signing keys, in the order of `cluster.authenticators`.
     pub jwks: Arc<JwksSources>,
+    /// The connections to `cluster.replicas`.
+    pub peers: Arc<Peers>,
     /// Common names of the API servers that may use the webhooks.
     pub webhook_clients: Arc<[String]>,
     /// The usernames and groups that are expected in certificates.
@@ -51,6 +54,7 @@ impl ActiveConfig {
             audits_arguments: config.audits_arguments,
             notifications: config.notifications,
             jwks,
+            peers: Arc::default(),
             webhook_clients: webhook_clients.unwrap_or_default(),
             rules: Arc::new(config.rules),
         }

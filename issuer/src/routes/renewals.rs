@@ -5,7 +5,6 @@
 use std::sync::Arc;
 
 use axum::extract::{Request, State};
-use axum::http::header::CONTENT_TYPE;
 use axum::{Extension, Json};
 use gatepass_api::Code;
 use gatepass_api::gateway::renewal::{RenewalRequest, RenewalResponse};
@@ -14,9 +13,9 @@ use gatepass_core::flows::credential::{AccessDenied, CredentialError};
 use gatepass_enforcement::gateway::Gateway;
 
 use super::problem::Problem;
-use super::replicas::{REPLICA_ID, call_all};
 use super::request_context::RequestContext;
 use crate::app::App;
+use crate::peers::{self, REPLICA_ID, Responses};
 
 /// Applies a renewal only to the replica that receives it.
 pub(super) const LOCAL_PATH: &str = "/v1/renewals/here";
@@ -34,19 +33,14 @@ pub(super) async fn renew_everywhere(
         mut response,
         overdue,
     } = apply(&app, &gateway, &context)?;
-    let cluster = Arc::clone(&context.config.cluster);
+    let config = Arc::clone(&context.config);
 
     // Forward the request without any padding that the client has added. A replica that does not
     // know `earlierSession` refuses it, and rightly counts as missing.
     drop(context);
-    let body = serde_json::to_vec(&request).expect("a request is plain JSON");
-    let forwarded = || {
-        Request::post(LOCAL_PATH)
-            .header(CONTENT_TYPE, MEDIA_TYPE)
-            .body(body.clone())
-    };
-
-    let (mut counts, missing) = call_all::<usize>(&cluster, forwarded).await;
+    let forwarded = peers::post(LOCAL_PATH, &request);
+    let calls = config.peers.call_all(&config.cluster.replicas, &forwarded);
+    let Responses::<usize> { others, missing } = calls.await;
     if !missing.is_empty() && app.may_log("missed renewal") {
         tracing::warn!(
             ?missing,
@@ -55,8 +49,7 @@ pub(super) async fn renew_everywhere(
         );
     }
 
-    counts.insert(*REPLICA_ID, response.open_requests);
-    response.open_requests = counts.values().sum();
+    response.open_requests += others.values().sum::<usize>();
     response.missing_replicas = missing.len();
 
     // Tell the client to stop if its token is of no further use. A missing replica may have a
