@@ -12,6 +12,7 @@ mod break_glass;
 mod certificates;
 mod cluster;
 mod health;
+mod last_cut;
 mod logout;
 mod page;
 mod probe;
@@ -65,6 +66,11 @@ pub fn router(app: Arc<App>, gateway: Option<Arc<Gateway>>) -> Router {
                 post(renewals::renew_everywhere),
             )
             .route(renewals::LOCAL_PATH, post(renewals::renew_locally))
+            .route(
+                gatepass_api::gateway::last_cut::PATH,
+                post(last_cut::find_everywhere),
+            )
+            .route(last_cut::LOCAL_PATH, post(last_cut::find_locally))
             .route(
                 path::BREAK_GLASS_EVIDENCE,
                 post(break_glass::record_evidence)

@@ -39,6 +39,7 @@ fn malformed_requests() {
         Members,
         LogoutMembers,
         SudoMembers,
+        LastCutMembers,
         LogoutForm,
     ]);
     let csrs = render([

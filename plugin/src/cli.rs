@@ -151,7 +151,8 @@ pub enum Command {
     /// List the gateway's active and recently rejected users
     ///
     /// Lists users who were active in the last ten minutes. Idle sessions are hidden but still
-    /// valid.
+    /// valid. Also lists the last shell, port forward or watch that the gateway closed in each
+    /// session during the past day, with the reason.
     Who(WhoArgs),
     /// Revoke the access of a user, group, session or certificate
     ///

@@ -9,6 +9,7 @@ mod diagnosis;
 mod differential;
 mod failover;
 mod flow_schema;
+mod last_cut;
 mod lines;
 pub(crate) mod proxies;
 pub(crate) mod renewal;

@@ -2,6 +2,7 @@
 //!
 //! The types here add members to the requests and responses of the crate root.
 
+pub mod last_cut;
 pub mod probe;
 pub mod renewal;
 

@@ -1,15 +1,18 @@
-//! `GET /v1/people`: the gateway's active sessions and recently refused requests. Timestamps are
-//! RFC 3339.
+//! `GET /v1/people`: the gateway's active sessions, recently refused requests and closed streams.
+//! Timestamps are RFC 3339.
 
 use serde::{Deserialize, Serialize};
 
-/// The sessions and refused requests of one replica, or of all replicas combined.
+/// The sessions, refused requests and cuts of one replica, or of all replicas combined.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub struct Activity {
     /// Sessions that have an open request or sent one in the last ten minutes.
     pub sessions: Vec<ActiveSession>,
     /// The most recent requests of authenticated users that were refused, newest first.
     pub refused: Vec<Refused>,
+    /// The last cut of each session that had one in the past day, newest first.
+    #[serde(default)]
+    pub cuts: Vec<Cut>,
     /// The replicas that did not respond, with the reason. Their users are not listed.
     pub missing: Vec<String>,
 }
@@ -50,6 +53,30 @@ pub struct Refused {
     pub from: String,
     /// The error message that the user received.
     pub why: String,
+}
+
+/// A watch, log stream, shell or port forward that the gateway closed.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+pub struct Cut {
+    /// When the stream was closed.
+    pub time: String,
+    /// The username.
+    pub user: String,
+    /// The session ID.
+    pub session: String,
+    /// The path of the request.
+    pub path: String,
+    /// The kind of reason, as in `closed.reason` of the audit record.
+    pub reason: String,
+    /// The reason in words.
+    pub why: String,
+}
+
+impl Cut {
+    /// Describes the stream, such as `shell in shop/web`.
+    pub fn stream_in_words(&self) -> String {
+        PodStream::parse(&self.path).map_or("watch".into(), |stream| stream.describe())
+    }
 }
 
 impl ActiveSession {
@@ -138,6 +165,13 @@ mod tests {
             from: Vec::new(),
             open: open.iter().map(ToString::to_string).collect(),
         }
+    }
+
+    #[test]
+    fn reads_the_activity_of_a_replica_that_remembers_no_cuts() {
+        let json = r#"{"sessions": [], "refused": [], "missing": []}"#;
+
+        assert_eq!(serde_json::from_str::<Activity>(json).unwrap().cuts, []);
     }
 
     #[test]

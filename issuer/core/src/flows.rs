@@ -6,11 +6,13 @@
 //! - [`credential`] issues gateway tokens, and authenticates and authorizes the gateway's users.
 //! - [`sudo_action`] requests, approves and denies roles.
 //! - [`logout`] builds the revocation that closes a session.
-//! - `caller` authenticates the user for the exchange and for sudo.
+//! - [`last_cut`] decides whose closed streams a user may ask about.
+//! - `caller` authenticates the user for the exchange, sudo, logout and the last cut.
 
 pub mod browser_login;
 mod caller;
 pub mod credential;
 pub mod exchange;
+pub mod last_cut;
 pub mod logout;
 pub mod sudo_action;

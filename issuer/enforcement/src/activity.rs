@@ -1,11 +1,14 @@
-//! Tracks recently active sessions and rejected requests at this replica. The data is in memory
-//! only; the audit log is the durable record.
+//! Tracks recently active sessions, rejected requests and closed streams at this replica. The data
+//! is in memory only; the audit log is the durable record.
+
+mod cuts;
 
 use std::collections::{HashMap, VecDeque};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+pub use cuts::Cuts;
 use gatepass_api::gateway::MESSAGE_PREFIX;
 use gatepass_api::people::{ActiveSession, Activity, Refused};
 use gatepass_core::encoding::escape::sanitize;
@@ -24,6 +27,7 @@ const MAX_ADDRESSES: usize = 4;
 /// so that one user cannot evict other users' entries.
 const MAX_REFUSALS: usize = 100;
 const MAX_REFUSALS_PER_USER: usize = 3;
+const MAX_REASON_LEN: usize = 300;
 
 /// Recent activity at this replica.
 #[derive(Debug, Default)]
@@ -32,6 +36,7 @@ pub struct ActivityTracker {
     sessions: Mutex<HashMap<String, SessionActivity>>,
     /// Newest first.
     refusals: Mutex<VecDeque<Refused>>,
+    pub cuts: Cuts,
 }
 
 #[derive(Clone, Debug)]
@@ -73,7 +78,8 @@ impl ActivityTracker {
 
     /// Records the rejection of an authenticated user's request.
     pub fn record_refusal(&self, user: &str, address: IpAddr, reason: &str, now: Timestamp) {
-        let reason = sanitize(reason.trim_start_matches(MESSAGE_PREFIX), 300).into_owned();
+        let reason =
+            sanitize(reason.trim_start_matches(MESSAGE_PREFIX), MAX_REASON_LEN).into_owned();
         // Drop this user's earlier entry with the same reason, and their oldest entries above the
         // limit. The count includes the new entry.
         let mut refusals = lock(&self.refusals);
@@ -121,7 +127,7 @@ impl ActivityTracker {
         Activity {
             sessions: sessions.collect(),
             refused: lock(&self.refusals).clone().into(),
-            missing: Vec::new(),
+            ..Activity::default()
         }
     }
 }

@@ -335,18 +335,22 @@ impl Gateway {
         }
     }
 
-    /// Returns the active sessions and recent refusals on this replica.
+    /// Returns the active sessions, recent refusals and cuts on this replica.
     pub fn activity(&self) -> Activity {
         let cluster = self.services.cluster();
         let now = (self.services.clock)();
         let open_paths = self.registry.open_paths();
         self.services.activity.forget_idle(&open_paths, now);
 
-        self.services.activity.snapshot(open_paths, |credential| {
+        let activity = self.services.activity.snapshot(open_paths, |credential| {
             cluster
                 .authorize(credential, &self.services.revocations, now)
                 .is_ok()
-        })
+        });
+        Activity {
+            cuts: self.services.activity.cuts.all(now),
+            ..activity
+        }
     }
 
     /// Keeps open the requests that a verified renewal applies to, and returns their number. See

@@ -1,7 +1,7 @@
 //! Collects the activity of all replicas. Each replica tracks only the requests that it serves, so
 //! the one that is asked for the active users queries the others.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -90,8 +90,10 @@ pub(super) fn require_replica(app: &App, headers: &HeaderMap) -> Result<(), Prob
 fn merge(replicas: impl Iterator<Item = Activity>) -> Activity {
     let mut sessions = BTreeMap::<_, ActiveSession>::new();
     let mut refused = Vec::new();
+    let mut cuts = Vec::new();
     for activity in replicas {
         refused.extend(activity.refused);
+        cuts.extend(activity.cuts);
         for mut entry in activity.sessions {
             let key = (entry.user.clone(), entry.session.clone());
             if let Some(duplicate) = sessions.remove(&key) {
@@ -111,9 +113,15 @@ fn merge(replicas: impl Iterator<Item = Activity>) -> Activity {
 
     refused.sort_by(|a, b| b.time.cmp(&a.time));
     refused.dedup_by(|a, b| (&a.user, &a.why) == (&b.user, &b.why));
+
+    cuts.sort_by(|a, b| (&b.time, &a.session).cmp(&(&a.time, &b.session)));
+    let mut cut_sessions = BTreeSet::new();
+    cuts.retain(|cut| cut_sessions.insert(cut.session.clone()));
+
     Activity {
         sessions: sessions.into_values().collect(),
         refused,
+        cuts,
         missing: Vec::new(),
     }
 }

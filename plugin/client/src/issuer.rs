@@ -8,6 +8,7 @@ use std::time::Duration as StdDuration;
 
 use data_encoding::BASE64URL_NOPAD;
 pub use fallback::Fallback;
+use gatepass_api::gateway::last_cut::{self, LastCutRequest, LastCutResponse};
 use gatepass_api::gateway::renewal::{self, RenewalRequest, RenewalResponse};
 use gatepass_api::gateway::{Discovery, IssuanceClaims, Issued};
 use gatepass_api::sudo::{SudoCall, SudoRequest};
@@ -336,6 +337,14 @@ impl<'a> IssuerClient<'a> {
         let body = serde_json::to_vec(request).expect("a request is plain JSON");
         let post = || post_json(renewal::PATH);
         self.parse_body(&self.send_with_fallback(post, &body, 200).await?)
+    }
+
+    /// Asks why the gateway last closed one of the user's streams.
+    pub async fn last_cut(
+        &self,
+        call: &IssuerRequest<'_, LastCutRequest>,
+    ) -> Result<LastCutResponse, IssuerError> {
+        self.parse_body(&self.post_with_proof(last_cut::PATH, call, 200).await?)
     }
 
     pub async fn sudo<T: DeserializeOwned>(

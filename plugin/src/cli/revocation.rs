@@ -146,6 +146,9 @@ delete those by name too, with the command that it prints.";
 
 #[derive(Clone, Debug, Args)]
 pub struct WhoArgs {
+    /// Show only this user, with their groups. Write the name as `kubectl auth whoami` shows it
+    #[arg(value_name = "NAME")]
+    pub user: Option<String>,
     /// Output format
     #[arg(short, long, value_enum, default_value_t = WhoFormat::Text)]
     pub output: WhoFormat,

@@ -9,6 +9,7 @@ mod break_glass;
 mod gateway;
 mod issuers;
 mod kubeconfig;
+mod last_cut;
 mod renewal;
 mod text;
 mod unused;
@@ -225,14 +226,10 @@ async fn run_checks(
     };
     let gateway_checks =
         for_each_cluster_up_to(MAX_HEAVY_CHECKS, &gateways, async |(issuer, gateway)| {
-            gateway::check(
-                issuer,
-                gateway,
-                contexts.route_to(&issuer.url),
-                settings,
-                store.as_ref(),
-            )
-            .await
+            let (route, store) = (contexts.route_to(&issuer.url), store.as_ref());
+            let mut results = gateway::check(issuer, gateway, route, settings, store).await;
+            results.extend(last_cut::check(issuer, route, settings, store, system).await);
+            results
         });
     results.extend(gateway_checks.await.into_iter().flatten());
     results.extend(kubeconfig_results);

@@ -112,7 +112,7 @@ fn describe_session(session: &NewSession, settings: &Settings, clock: &dyn Clock
 
     let validity = if settings.workload.is_some() || session.can_renew {
         match credential.session_remaining(clock.now()) {
-            Some(remaining) => format!("renews automatically for another {}", in_words(remaining)),
+            Some(remaining) => format!("renews automatically for up to {}", in_words(remaining)),
             None => "renews automatically".to_owned(),
         }
     } else {

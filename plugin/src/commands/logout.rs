@@ -431,7 +431,7 @@ impl LogoutContext<'_> {
             Ok::<_, Error>(())
         };
         match revocation.await {
-            Ok(()) => TokenOutcome::Revoked,
+            Ok(()) => TokenOutcome::revoked_at(&session.token_endpoint),
             Err(error) => {
                 self.failures.add(
                     format!(

@@ -1,11 +1,12 @@
-//! `who`: lists the gateway's active users, and the users that it rejected.
+//! `who`: lists the gateway's active users, the users that it rejected, and the streams that it
+//! closed.
 
 pub mod fleet;
 
-use std::io::Write;
+use std::io::{self, Write};
 
 use gatepass_api::path;
-use gatepass_api::people::{ActiveSession, Activity, Refused};
+use gatepass_api::people::{ActiveSession, Activity, Cut, Refused};
 use gatepass_client::error::{CommandError, Error};
 use gatepass_client::os::terminal::Ui;
 use gatepass_client::text::escape::Escaped;
@@ -17,6 +18,7 @@ use crate::output::{print, table};
 const SESSION_HEADER: [&str; 5] = ["USER", "BY", "SINCE", "FROM", "OPEN"];
 const WIDE_SESSION_HEADER: [&str; 6] = ["USER", "BY", "SINCE", "FROM", "OPEN", "GROUPS"];
 const REFUSAL_HEADER: [&str; 4] = ["REFUSED", "WHEN", "FROM", "WHY"];
+const CUT_HEADER: [&str; 4] = ["CUT", "WHEN", "STREAM", "WHY"];
 
 /// A user may be in a thousand groups, which would push the other rows off the screen.
 const MAX_SHOWN_GROUPS: usize = 20;
@@ -76,7 +78,7 @@ fn fetch(command: &WhoArgs) -> Result<Activity, WhoError> {
 }
 
 pub fn who(command: &WhoArgs, ui: &dyn Ui, out: &mut impl Write) -> Result<(), Error> {
-    let users = fetch(command)?;
+    let users = select(fetch(command)?, command);
     for reason in &users.missing {
         ui.say(&format!(
             "kubectl-gatepass: a gateway replica did not respond, so its users are not listed: {}",
@@ -84,20 +86,58 @@ pub fn who(command: &WhoArgs, ui: &dyn Ui, out: &mut impl Write) -> Result<(), E
         ));
     }
 
+    let is_empty = users.sessions.is_empty() && users.refused.is_empty() && users.cuts.is_empty();
+    if let Some(user) = &command.user
+        && is_empty
+    {
+        ui.say(&format!(
+            "kubectl-gatepass: the gateway has no recent activity of {}\n  next: check the name, \
+             with its prefix, or leave it out. A refused login may be listed under the name in its \
+             ID token",
+            Escaped(user)
+        ));
+    }
+
     print(command.output.into(), &users, out, |out| {
         let sessions = users.sessions.iter();
-        if command.output == WhoFormat::Wide {
+        if shows_groups(command) {
             table(WIDE_SESSION_HEADER, sessions.map(wide_session_cells), out)?;
         } else {
             table(SESSION_HEADER, sessions.map(session_cells), out)?;
         }
-        if users.refused.is_empty() {
-            return Ok(());
-        }
 
-        writeln!(out)?;
-        table(REFUSAL_HEADER, users.refused.iter().map(refusal_cells), out)
+        further_table(REFUSAL_HEADER, users.refused.iter().map(refusal_cells), out)?;
+        further_table(CUT_HEADER, users.cuts.iter().map(cut_cells), out)
     })
+}
+
+/// Keeps only the entries of the user that the command names, if it names one.
+fn select(mut users: Activity, command: &WhoArgs) -> Activity {
+    if let Some(name) = &command.user {
+        users.sessions.retain(|session| session.user == *name);
+        users.refused.retain(|refusal| refusal.user == *name);
+        users.cuts.retain(|cut| cut.user == *name);
+    }
+    users
+}
+
+fn shows_groups(command: &WhoArgs) -> bool {
+    command.output == WhoFormat::Wide || command.user.is_some()
+}
+
+/// Prints a table below another one, unless it has no rows.
+fn further_table<const N: usize>(
+    header: [&str; N],
+    rows: impl Iterator<Item = [String; N]>,
+    out: &mut impl Write,
+) -> io::Result<()> {
+    let mut rows = rows.peekable();
+    if rows.peek().is_none() {
+        return Ok(());
+    }
+
+    writeln!(out)?;
+    table(header, rows, out)
 }
 
 fn session_cells(session: &ActiveSession) -> [String; 5] {
@@ -126,6 +166,10 @@ fn wide_session_cells(session: &ActiveSession) -> [String; 6] {
 
 fn refusal_cells(refusal: &Refused) -> [String; 4] {
     [&refusal.user, &refusal.time, &refusal.from, &refusal.why].map(String::clone)
+}
+
+fn cut_cells(cut: &Cut) -> [String; 4] {
+    [&cut.user, &cut.time, &cut.stream_in_words(), &cut.why].map(String::clone)
 }
 
 #[cfg(test)]

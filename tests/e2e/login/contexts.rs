@@ -25,7 +25,7 @@ fn context_selects_issuer_and_profile() {
     };
 
     alice.gatepass(&["login", "--context=work"]).expect_ok();
-    assert!(status("work").contains("(profile work) as alice for another 11 hours"));
+    assert!(status("work").contains("(profile work) as alice for up to 11 hours"));
     assert!(status("here").starts_with("Not logged in") && !status("here").contains("work"));
 
     alice

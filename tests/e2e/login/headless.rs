@@ -96,7 +96,7 @@ fn accepts_only_redirect_url_of_own_login() {
     let output = login.finish().expect_ok().output;
     assert!(output.contains("logged in as alice"), "{output}");
     assert!(
-        output.contains("renews automatically for another "),
+        output.contains("renews automatically for up to "),
         "{output}"
     );
     assert_eq!(alice.whoami()["username"], "alice");

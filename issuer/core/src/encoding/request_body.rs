@@ -1,6 +1,7 @@
-//! Parses request bodies into a [`CertificateRequest`], a [`SudoCall`], a [`LogoutRequest`] or a
-//! logout token.
+//! Parses request bodies into a [`CertificateRequest`], a [`SudoCall`], a [`LogoutRequest`], a
+//! [`LastCutRequest`] or a logout token.
 
+use gatepass_api::gateway::last_cut::LastCutRequest;
 use gatepass_api::revocation::is_session_id;
 use gatepass_api::sudo::SudoCall;
 use gatepass_api::{CertificateRequest, LogoutRequest};
@@ -29,6 +30,8 @@ pub enum Error {
          `loginToken` and `confirmation`"
     )]
     SudoMembers,
+    #[error("the body is malformed: its only member must be the string `token`")]
+    LastCutMembers,
     #[error("the body must have exactly one `logout_token` parameter")]
     LogoutForm,
 }
@@ -71,6 +74,11 @@ pub fn parse_certificate_request(body: &[u8]) -> Result<CertificateRequest, Erro
 /// Parses the body of `POST /v1/sudo`.
 pub fn parse_sudo(body: &[u8]) -> Result<SudoCall, Error> {
     parse_members(body, Error::SudoMembers)
+}
+
+/// Parses the body of `POST /v1/last-cut`.
+pub fn parse_last_cut(body: &[u8]) -> Result<LastCutRequest, Error> {
+    parse_members(body, Error::LastCutMembers)
 }
 
 fn parse_members<T: DeserializeOwned>(body: &[u8], members_error: Error) -> Result<T, Error> {

@@ -112,6 +112,38 @@ impl Cluster {
         Ok((caller, proof))
     }
 
+    /// Verifies that the caller has the key of the user's session whose first ID token is `token`.
+    /// The token and the session may have expired or been revoked, so this must grant no access.
+    pub(crate) fn authenticate_past_login(
+        &self,
+        token: &Token,
+        proof: UnverifiedProof<'_>,
+        expected: &proof::ExpectedRequest<'_>,
+        keys: &KeySets,
+        audit: &mut AuditContext,
+    ) -> Result<(Claims, Binding), Refusal> {
+        let token = UnverifiedToken::parse(token.expose())?;
+        let provider = self.find_provider(&token, keys, audit)?;
+        let idp = &provider.authenticator.idp;
+        let token = id_token::verify(token, idp, provider.keys, TokenUse::Login, expected.now)?;
+        audit.add_token(&token, SubjectKind::User);
+
+        // Refuse workloads. They have no session, and anyone who can get tokens from a public CI
+        // platform could create unlimited revocations by logging out.
+        let client = idp.client(token.client_id());
+        if client.is_none_or(Client::is_for_workloads) {
+            return Err(id_token::Error::WrongAudience.into());
+        }
+
+        let proof = proof.verify(expected)?;
+        audit.add_proof(&proof);
+
+        let binding = binding::bind_ignoring_expiry(&token, None, &proof, self.lifetimes.session)?;
+        audit.bound = Some(binding.is_bound());
+        audit.add("loginTime", &binding.login_time().to_rfc3339());
+        Ok((token, binding))
+    }
+
     /// Maps the caller's claims to an identity. `advertised_scopes` lists the OAuth scopes that the
     /// identity provider advertises, if any.
     pub(crate) fn map_identity(

@@ -4,7 +4,7 @@
 use gatepass_api::path;
 use gatepass_api::revocation::{LOGIN_LEEWAY, RevocationSpec, Subject, Target};
 
-use crate::audit_context::{AuditContext, SubjectKind};
+use crate::audit_context::AuditContext;
 use crate::cluster::Cluster;
 use crate::encoding::request_body;
 use crate::flows::exchange::RawRequest;
@@ -12,11 +12,10 @@ use crate::policy::authorize::LEEWAY;
 use crate::policy::revocation::RevocationCache;
 use crate::refusal::Refusal;
 use crate::timestamp::Timestamp;
-use crate::token::id_token::{self, KeySets, TokenUse, UnverifiedToken};
-use crate::token::idp::Client;
+use crate::token::id_token::{KeySets, UnverifiedToken};
+use crate::token::ids;
 use crate::token::logout_token::LogoutToken;
 use crate::token::proof::UnverifiedProof;
-use crate::token::{binding, ids};
 
 /// A user who already has this many revoked sessions and `lend` or `sudo` tokens cannot revoke
 /// another token. Without a limit, one script could fill etcd with revocations.
@@ -89,25 +88,9 @@ impl Cluster {
         let proof = UnverifiedProof::from_headers(raw_request.proofs)?;
         let request = request_body::parse_logout(raw_request.body)?;
 
-        let token = UnverifiedToken::parse(request.token.expose())?;
-        let provider = self.find_provider(&token, keys, audit)?;
-        let idp = &provider.authenticator.idp;
-        let token = id_token::verify(token, idp, provider.keys, TokenUse::Login, now)?;
-        audit.add_token(&token, SubjectKind::User);
-
-        // Refuse workloads. They have no session to revoke, and anyone who can get tokens from a
-        // public CI platform could create unlimited revocations.
-        let client = idp.client(token.client_id());
-        if client.is_none_or(Client::is_for_workloads) {
-            return Err(id_token::Error::WrongAudience.into());
-        }
-
-        let proof = proof.verify(&self.expected_proof(path::LOGOUT, raw_request.body, now))?;
-        audit.add_proof(&proof);
-
-        let binding = binding::bind_ignoring_expiry(&token, None, &proof, self.lifetimes.session)?;
-        audit.bound = Some(binding.is_bound());
-        audit.add("loginTime", &binding.login_time().to_rfc3339());
+        let expected = self.expected_proof(path::LOGOUT, raw_request.body, now);
+        let (token, binding) =
+            self.authenticate_past_login(&request.token, proof, &expected, keys, audit)?;
 
         let (issuer, subject) = (token.issuer(), token.subject());
         let (session, limit) = match request.lent {

@@ -25,6 +25,14 @@ impl CloseReason {
         }
     }
 
+    /// For a reader who asks later, and so needs no advice about the command.
+    pub(super) fn reason(&self) -> String {
+        match self {
+            Self::Denied(denied) => denied.reason(),
+            Self::Stalled { .. } | Self::Shutdown => self.message(),
+        }
+    }
+
     pub(super) fn message(&self) -> String {
         match self {
             Self::Denied(denied) => denied.message(),

@@ -305,6 +305,21 @@ impl OpenRequest {
         }
     }
 
+    fn record_cut(&self, reason: &CloseReason) {
+        let Some(path) = &self.registration.stream_path else {
+            return;
+        };
+
+        let services = &self.gateway.services;
+        services.activity.cuts.record(
+            &self.registration.credential,
+            path,
+            reason.label(),
+            &reason.reason(),
+            (services.clock)(),
+        );
+    }
+
     fn audit(&self, event: Event, details: GatewayDetails<'_>) {
         audit(
             &self.gateway.services,
@@ -327,6 +342,7 @@ impl Drop for OpenRequest {
                 input.discard();
             }
             services.metrics.gateway_closed(reason.label());
+            self.record_cut(reason);
             if !self.is_forwarded
                 && let CloseReason::Denied(denied) = reason
             {

@@ -64,7 +64,7 @@ impl From<AccessDenied> for Rejection {
             | AccessDenied::SessionExpired
             | AccessDenied::LostPermissions
             | AccessDenied::NotRenewed
-            | AccessDenied::OpenTooLong => Self::unauthorized(denied),
+            | AccessDenied::OpenTooLong => Self::unauthorized(denied.message()),
         };
         Self {
             audit_reason: is_audited.then_some(label),

@@ -22,6 +22,11 @@ use oauth2::{
 };
 use serde::{Deserialize, Serialize};
 
+/// Recognizes Keycloak, which does not name itself in its discovery document.
+pub fn is_keycloak(token_endpoint: &str) -> bool {
+    token_endpoint.ends_with("/protocol/openid-connect/token")
+}
+
 /// An OAuth client whose token endpoint returns a [`TokenResponse`].
 pub type Client<HasTokenUrl = EndpointNotSet> = oauth2::Client<
     BasicErrorResponse,

@@ -1,11 +1,11 @@
 use gatepass_core::encoding::strict_json;
 use gatepass_core::token::id_token::{KeySet, KeySetError};
+use gatepass_http::oauth;
 use gatepass_transport::https;
 use serde_json::{Map, Value};
 
 /// The maximum document size in bytes, far above any realistic document.
 const MAX_DOCUMENT_LEN: usize = 512 * 1024;
-const KEYCLOAK_TOKEN_PATH: &str = "/protocol/openid-connect/token";
 
 /// Fetches one provider's keys over HTTPS, without following redirects.
 #[derive(Debug)]
@@ -50,7 +50,7 @@ pub enum FetchError {
 /// a sign-out and the realm's limits on sessions.
 pub(crate) fn supported_scopes(metadata: &Map<String, Value>) -> Option<Vec<String>> {
     let token_endpoint = metadata.get("token_endpoint").and_then(Value::as_str);
-    let is_keycloak = token_endpoint.is_some_and(|url| url.ends_with(KEYCLOAK_TOKEN_PATH));
+    let is_keycloak = token_endpoint.is_some_and(oauth::is_keycloak);
 
     let scopes = metadata.get("scopes_supported")?.as_array()?;
     let scopes = scopes.iter().filter_map(Value::as_str);

@@ -9,6 +9,7 @@ mod delegation;
 mod elevation;
 mod forwarding;
 mod impersonation;
+mod last_cut;
 mod limits;
 mod outages;
 mod pings;

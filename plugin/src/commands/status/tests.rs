@@ -71,12 +71,12 @@ fn leads_with_user_cluster_and_time_left() {
     for (minutes, headline, detail) in [
         (
             6,
-            "Logged in to prod as alice for another 11 hours 54 minutes",
+            "Logged in to prod as alice for up to 11 hours 54 minutes",
             "expires in 4 minutes, renews automatically, stored in the file store",
         ),
         (
             60,
-            "Logged in to prod as alice for another 11 hours",
+            "Logged in to prod as alice for up to 11 hours",
             "started 1 hour ago, stored in the file store",
         ),
         (720, "Not logged in to prod", "12 hours ago, expired"),

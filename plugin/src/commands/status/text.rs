@@ -109,14 +109,16 @@ fn headline(row: &StatusRow) -> String {
         (None, None) => String::new(),
     };
 
-    let remaining = if renews_automatically(row) {
-        session.remaining
+    // The identity provider may end a session before the issuer does.
+    let how_long = if renews_automatically(row) {
+        let remaining = session.remaining;
+        remaining.map(|remaining| format!(" for up to {}", in_words(remaining)))
     } else {
-        credential
-            .as_ref()
-            .map(|credential| Duration::seconds(credential.seconds_left))
+        credential.as_ref().map(|credential| {
+            let remaining = Duration::seconds(credential.seconds_left);
+            format!(" for another {}", in_words(remaining))
+        })
     };
-    let how_long = remaining.map(|remaining| format!(" for another {}", in_words(remaining)));
     format!(
         "Logged in to {cluster}{who}{}",
         how_long.unwrap_or_default()

@@ -7,10 +7,10 @@ use gatepass_api::people::Activity;
 use gatepass_client::error::Error;
 
 use super::{
-    REFUSAL_HEADER, SESSION_HEADER, WIDE_SESSION_HEADER, refusal_cells, session_cells,
-    wide_session_cells,
+    CUT_HEADER, REFUSAL_HEADER, SESSION_HEADER, WIDE_SESSION_HEADER, cut_cells, further_table,
+    refusal_cells, select, session_cells, shows_groups, wide_session_cells,
 };
-use crate::cli::{WhoArgs, WhoFormat};
+use crate::cli::WhoArgs;
 use crate::command_line::CommandLine;
 use crate::fleet;
 use crate::fleet::receipt::{Outcome, Receipt, Reply, Row, items_by_cluster, print_failures};
@@ -19,27 +19,28 @@ use crate::output::{prepend, table};
 use crate::system::System;
 
 pub fn who(command: &WhoArgs, system: &System<'_>, out: &mut impl Write) -> Result<(), Error> {
-    let results = fleet::run(system, &command.selection, &command.connection, list_users)?;
+    let list = async |api: &Api| list_users(api, command).await;
+    let results = fleet::run(system, &command.selection, &command.connection, list)?;
 
     let receipt = Receipt::new(
-        CommandLine::new("who"),
+        CommandLine::new("who").arguments(command.user.as_slice()),
         &command.connection,
         command.output.into(),
         results,
     );
     receipt.print(system.ui, out, |rows, out| {
-        print_user_tables(rows, command.output, out)
+        print_user_tables(rows, command, out)
     })
 }
 
-async fn list_users(api: &Api) -> Result<Reply<Activity>, ApiError> {
+async fn list_users(api: &Api, command: &WhoArgs) -> Result<Reply<Activity>, ApiError> {
     if api.is_direct {
         let message = "only a gateway can list active users, but this context connects directly to \
             the API server";
         return Ok(Reply::failure(Outcome::Failed, message.into(), None));
     }
 
-    let active_users: Activity = api.get(path::PEOPLE).await?;
+    let active_users = select(api.get(path::PEOPLE).await?, command);
     let missing_replicas = active_users.missing.join("; ");
     let mut reply = Reply::new(Outcome::Listed, active_users);
     if !missing_replicas.is_empty() {
@@ -53,11 +54,11 @@ async fn list_users(api: &Api) -> Result<Reply<Activity>, ApiError> {
 
 fn print_user_tables(
     rows: &[Row<Activity>],
-    format: WhoFormat,
+    command: &WhoArgs,
     out: &mut impl Write,
 ) -> io::Result<()> {
     let sessions = items_by_cluster(rows, |users| &users.sessions);
-    if format == WhoFormat::Wide {
+    if shows_groups(command) {
         let cells = sessions.map(|(cluster, it)| prepend(cluster, wide_session_cells(it)));
         table::<7>(prepend("CLUSTER", WIDE_SESSION_HEADER), cells, out)?;
     } else {
@@ -65,13 +66,13 @@ fn print_user_tables(
         table::<6>(prepend("CLUSTER", SESSION_HEADER), cells, out)?;
     }
 
-    let mut refusals = items_by_cluster(rows, |users| &users.refused)
-        .map(|(cluster, refusal)| prepend(cluster, refusal_cells(refusal)))
-        .peekable();
-    if refusals.peek().is_some() {
-        writeln!(out)?;
-        table::<5>(prepend("CLUSTER", REFUSAL_HEADER), refusals, out)?;
-    }
+    let refusals = items_by_cluster(rows, |users| &users.refused);
+    let cells = refusals.map(|(cluster, it)| prepend(cluster, refusal_cells(it)));
+    further_table::<5>(prepend("CLUSTER", REFUSAL_HEADER), cells, out)?;
+
+    let cuts = items_by_cluster(rows, |users| &users.cuts);
+    let cells = cuts.map(|(cluster, it)| prepend(cluster, cut_cells(it)));
+    further_table::<5>(prepend("CLUSTER", CUT_HEADER), cells, out)?;
 
     print_failures(rows, out)
 }

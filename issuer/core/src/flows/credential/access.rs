@@ -40,16 +40,12 @@ pub enum AccessDenied {
     #[error("your session has expired; log in again")]
     SessionExpired,
     /// See [`GatewayCredential::has_lost_permissions`].
-    #[error("your groups or username have changed; retry the request")]
+    #[error("your groups or username have changed")]
     LostPermissions,
-    #[error("the request was open for longer than gateway.streams.maxAge allows; retry it")]
+    #[error("the request was open for longer than gateway.streams.maxAge allows")]
     OpenTooLong,
     /// See [`GatewayCredential::check_renewed`].
-    #[error(
-        "your session was not renewed in time. Your account may be disabled, you may have logged \
-         in again, or your machine may have been offline; run `kubectl gatepass doctor`. If that \
-         has no `renewal` line while a shell is open, upgrade kubectl-gatepass"
-    )]
+    #[error("your session was not renewed in time")]
     NotRenewed,
 }
 
@@ -67,10 +63,20 @@ impl AccessDenied {
 
     /// The reason without the program's name, which revocations include for the API server's
     /// messages.
-    pub fn message(&self) -> String {
+    pub fn reason(&self) -> String {
         self.to_string()
             .trim_start_matches(MESSAGE_PREFIX)
             .to_owned()
+    }
+
+    /// What the request's client is told: the reason, and the next step if the reason has none.
+    pub fn message(&self) -> String {
+        let next_step = match self {
+            Self::LostPermissions | Self::OpenTooLong => "Check its effect before you repeat it",
+            Self::NotRenewed => "To find the cause, run `kubectl gatepass doctor`",
+            _ => return self.reason(),
+        };
+        format!("{self}. A command may have run in part. {next_step}")
     }
 
     /// The kind of reason, for audit records and metrics.

@@ -156,11 +156,10 @@ async fn closes_unrenewed_request_and_says_why() {
     drop(watch.response);
     let record = watch.fixture.take_records().await.pop().unwrap();
     assert_eq!(record["closed"]["reason"], "not-renewed");
-    assert!(
-        record["closed"]["message"]
-            .as_str()
-            .unwrap()
-            .contains("upgrade")
+    assert_eq!(
+        record["closed"]["message"],
+        "your session was not renewed in time. A command may have run in part. To find the cause, \
+         run `kubectl gatepass doctor`"
     );
     let app = &watch.fixture.issuer.app;
     let metrics = app.metrics.render(&app.revocations, NOW);
