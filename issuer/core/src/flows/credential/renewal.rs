@@ -43,11 +43,16 @@ impl GatewayCredential {
     ) -> Option<Timestamp> {
         let (old, new) = (self.login()?, renewal.login()?);
 
-        let is_for_this_session = match earlier_session {
-            None => old.session == new.session && self.has_same_kind_of_scope(renewal),
-            Some(earlier) => old.session == earlier && old.can_be_handed_over_to(new),
+        if old.session != earlier_session.unwrap_or(&new.session) {
+            return None;
+        }
+
+        let may_renew = if old.session == new.session {
+            self.has_same_kind_of_scope(renewal)
+        } else {
+            old.can_be_handed_over_to(new)
         };
-        if !is_for_this_session {
+        if !may_renew {
             return None;
         }
 
@@ -217,6 +222,13 @@ mod tests {
     }
 
     #[test]
+    fn naming_its_own_session_is_a_plain_renewal() {
+        let loan = credential("loan", at(600), json!({"by": "agent", "until": 3600}));
+
+        assert_eq!(loan.renewed_until(&loan, Some("loan")), Some(at(600)));
+    }
+
+    #[test]
     fn handover_needs_same_account_and_username_and_all_groups() {
         let opened = credential("first", at(600), Value::Null);
         let changes: [fn(&mut GatewayCredential); 3] = [
@@ -246,8 +258,10 @@ mod tests {
 
         for (opened_index, opened) in credentials.iter().enumerate() {
             for (renewal_index, renewal) in credentials.iter().enumerate() {
+                let mut renewal = renewal.clone();
+                login_of(&mut renewal).session = "second".into();
                 assert_eq!(
-                    opened.renewed_until(renewal, Some("first")).is_some(),
+                    opened.renewed_until(&renewal, Some("first")).is_some(),
                     (opened_index, renewal_index) == (0, 0),
                     "{opened:?} by {renewal:?}"
                 );
