@@ -14,7 +14,7 @@ use gatepass_core::token::id_token::{KeySet, KeySets};
 use gatepass_core::token::idp::IdentityProvider;
 use serde_json::{Map, Value};
 use tokio::sync::Mutex;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::probe::Probe;
 
@@ -220,18 +220,16 @@ impl JwksSources {
     async fn refresh_provider_forever(&self, index: usize) {
         let source = &self.sources[index];
         loop {
-            let succeeded = source.fetch().await;
-            if succeeded {
-                let token_endpoint = source.token_endpoint();
-                source.probe.prepare(token_endpoint.as_deref()).await;
+            if !source.fetch().await {
+                sleep(COOLDOWN).await;
+                continue;
             }
 
-            tokio::time::sleep(if succeeded {
-                REFRESH_INTERVAL
-            } else {
-                COOLDOWN
-            })
-            .await;
+            let token_endpoint = source.token_endpoint();
+            tokio::join!(
+                source.probe.prepare(token_endpoint.as_deref()),
+                sleep(REFRESH_INTERVAL)
+            );
         }
     }
 }
