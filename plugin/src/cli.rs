@@ -13,6 +13,7 @@ use std::path::PathBuf;
 
 use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, ValueEnum};
 use gatepass_client::auth::login::{self, LoginOptions};
+use gatepass_client::auth::renewal_process::Job;
 use gatepass_client::config::settings::TargetOptions;
 pub use revocation::{
     ConnectionArgs, RevocationTargetArgs, RevocationsArgs, RevokeArgs, SelectionArgs, UnrevokeArgs,
@@ -181,7 +182,7 @@ pub enum Command {
     /// Renew the session for as long as it has open streams (started automatically, in the
     /// background)
     #[command(hide = true)]
-    RenewStreams(TargetArgs),
+    RenewStreams(RenewStreamsArgs),
     /// Print the version
     Version {
         /// Print the path of the executable instead
@@ -239,6 +240,15 @@ pub struct KubeconfigArgs {
     /// Path to the kubeconfig file
     #[arg(long = "kubeconfig", value_name = "FILE")]
     pub path: Option<String>,
+}
+
+#[derive(Debug, Args)]
+pub struct RenewStreamsArgs {
+    #[command(flatten)]
+    pub target: TargetArgs,
+    /// The session and the program to renew for
+    #[arg(long, value_parser = Job::decode)]
+    pub job: Job,
 }
 
 /// The options that select an issuer and a profile. A kubeconfig may set them.

@@ -138,9 +138,9 @@ fn run(command: Command, env: &Environment, out: &mut impl Write) -> Result<(), 
 
     match command {
         Command::GetCredential(args) => run_get_credential(&args, env, out),
-        Command::RenewStreams(target) => {
+        Command::RenewStreams(args) => {
             detach();
-            renew_streams::renew_streams(&target.options(), &system(env)?)
+            renew_streams::renew_streams(&args.target.options(), &args.job, &system(env)?)
         }
         Command::Setup(args) => run_setup(&args, env, out),
         Command::Login(args) => run_login(&args, &system(env)?),

@@ -9,7 +9,8 @@
 //! [`attempts`] and the locks in [`crate::store::lock`] let concurrent processes share one login,
 //! one renewal and one error message. A [`batch`] renews the credentials of many clusters at once.
 //! On a remote host, `forwarded_sockets` finds the sockets that `kubectl  gatepass ssh` has
-//! forwarded. [`streams`] and the [`renewal_process`] keep renewing while shells are open.
+//! forwarded. [`streams`] and the [`renewal_process`] keep renewing while shells are open, and a
+//! [`handover`] lets those shells outlast a second login.
 
 pub mod advice;
 pub mod attempts;
@@ -24,6 +25,7 @@ pub mod exchange;
 #[cfg(unix)]
 pub mod forwarded_sockets;
 pub mod groups;
+pub mod handover;
 pub mod login;
 pub mod logout;
 pub mod renewal_process;

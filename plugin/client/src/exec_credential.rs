@@ -13,6 +13,7 @@ use time::format_description::well_known::Rfc3339;
 use url::Url;
 use zeroize::Zeroizing;
 
+use crate::http::Route;
 use crate::keys::{pkcs8_to_sec1, sha256_base64url};
 use crate::text::server::server_url;
 
@@ -143,6 +144,14 @@ impl ExecCluster {
     pub fn ca_digest(&self) -> Option<String> {
         let ca = self.certificate_authority_data.as_ref()?;
         Some(sha256_base64url(ca.as_bytes()))
+    }
+
+    /// The server's address and the proxy, whether or not they lead to the issuer.
+    pub fn route(&self) -> Option<Route> {
+        Some(Route {
+            server: server_url(self.server.as_ref()?)?,
+            proxy: self.proxy_url.clone(),
+        })
     }
 
     /// The server's URL, with the name that kubectl verifies as its host.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::error::Error;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use gatepass_http::connector::{
     self, IDLE_TIMEOUT, MAX_RESPONSE_BYTES, REQUEST_TIMEOUT, proxy_from_environment,
@@ -15,7 +16,7 @@ pub use gatepass_http::tls::Trust;
 use gatepass_http::{CONNECT_TIMEOUT, causes, root_cause, tls};
 use gatepass_terminal::wait::wait_for;
 use oauth2::http;
-use reqwest::header::{ACCEPT, HeaderValue};
+use reqwest::header::{ACCEPT, HeaderValue, RETRY_AFTER};
 use reqwest::{Client, ClientBuilder, Proxy, Response, redirect};
 use rustls::client::{ResolvesClientCert, Resumption};
 use rustls::pki_types::pem::PemObject as _;
@@ -192,6 +193,14 @@ pub fn client(trust: Trust<'_>) -> Result<Client, HttpError> {
     build(base_builder(), trust)
 }
 
+/// Like [`client`], with another limit for a complete response. The limit for connecting stays.
+pub(crate) fn client_with_timeout(
+    trust: Trust<'_>,
+    timeout: Duration,
+) -> Result<Client, HttpError> {
+    build(base_builder().timeout(timeout), trust)
+}
+
 fn build(builder: ClientBuilder, trust: Trust<'_>) -> Result<Client, HttpError> {
     Ok(builder
         .tls_backend_preconfigured(tls_config(trust)?)
@@ -336,8 +345,8 @@ pub async fn read_at_most(mut response: Response, max_bytes: usize) -> Result<Ve
     Ok(body)
 }
 
-/// Sends one request to the identity provider. Response headers are dropped, so that JSON is
-/// accepted under any `Content-Type`.
+/// Sends one request to the identity provider. Response headers other than `Retry-After` are
+/// dropped, so that JSON is accepted under any `Content-Type`.
 pub async fn send(
     client: &Client,
     request: http::Request<Vec<u8>>,
@@ -350,8 +359,12 @@ pub async fn send(
     let response = execute(reqwest::RequestBuilder::from_parts(client.clone(), request)).await?;
     tracing::debug!(%method, host, path, status = response.status().as_u16(), "received a response from the identity provider");
     let status = response.status();
+    let retry_after = response.headers().get(RETRY_AFTER).cloned();
     let mut response = http::Response::new(read(response).await?);
     *response.status_mut() = status;
+    if let Some(value) = retry_after {
+        response.headers_mut().insert(RETRY_AFTER, value);
+    }
     Ok(response)
 }
 
@@ -359,7 +372,6 @@ pub async fn send(
 mod tests {
     use std::iter;
     use std::net::{Shutdown, TcpListener};
-    use std::time::Duration;
 
     use reqwest::dns::{Name, Resolve, Resolving};
 

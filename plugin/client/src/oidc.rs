@@ -47,6 +47,9 @@ pub struct OidcError {
     code: Box<str>,
     /// Whether the failed request was a refresh.
     is_refresh: bool,
+    /// Present if the provider has responded with an outage: the pause that it has asked for, or
+    /// zero.
+    pub(crate) retry_after: Option<time::Duration>,
 }
 
 /// An OAuth error response (RFC 6749 sections 4.1.2.1 and 5.2), as the provider sent it.
@@ -106,6 +109,17 @@ impl OidcError {
             problem: problem.to_string(),
             code: Box::default(),
             is_refresh: false,
+            retry_after: None,
+        }
+    }
+
+    /// The error for a provider that has responded with status 503.
+    #[cfg(test)]
+    pub(crate) fn outage(retry_after: time::Duration) -> Self {
+        let idp = PinnedIdp::unpinned("https://idp.example.com", "gatepass");
+        Self {
+            retry_after: Some(retry_after),
+            ..Self::new(&idp, ErrorKind::Outage, "returned 503")
         }
     }
 

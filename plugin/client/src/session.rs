@@ -1,5 +1,7 @@
 //! A session: one login of one account at one identity provider on this machine.
 
+use std::ops::Not;
+
 use data_encoding::BASE64;
 use gatepass_api::{SALT_LEN, Salt, Token};
 use serde::{Deserialize, Serialize};
@@ -96,6 +98,9 @@ pub struct ReplacedSession {
     pub session: Session,
     /// The IDs of the clusters at which it was used.
     pub clusters: Vec<String>,
+    /// Whether the current session keeps this one's streams open.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub is_handed_over: bool,
 }
 
 /// An ID token with the expected `iss` and `aud` claims.
@@ -224,9 +229,18 @@ impl Session {
 
     /// Returns the sessions that this session replaced, followed by this session itself without its
     /// refresh token, refreshed ID token and identity provider CA. `clusters` are the IDs of the
-    /// clusters at which it was used.
-    pub fn into_replaced(mut self, clusters: Vec<String>) -> Vec<ReplacedSession> {
+    /// clusters at which it was used. A session that is not handed over also takes with it those
+    /// that were handed over to it.
+    pub fn into_replaced(
+        mut self,
+        clusters: Vec<String>,
+        is_handed_over: bool,
+    ) -> Vec<ReplacedSession> {
         let mut replaced = std::mem::take(&mut self.replaced);
+        for earlier in &mut replaced {
+            earlier.is_handed_over &= is_handed_over;
+        }
+
         self.refresh_token = None;
         self.refreshed = None;
         self.idp_ca = None;
@@ -234,8 +248,16 @@ impl Session {
         replaced.push(ReplacedSession {
             session: self,
             clusters,
+            is_handed_over,
         });
         replaced
+    }
+
+    /// Whether this session keeps open the streams of the login with this fingerprint.
+    pub fn has_taken_over(&self, login: &str) -> bool {
+        self.replaced
+            .iter()
+            .any(|earlier| earlier.is_handed_over && earlier.session.fingerprint() == login)
     }
 
     /// Parses a stored session. Returns `None` if this version cannot use it or it is too old.

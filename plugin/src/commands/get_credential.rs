@@ -13,20 +13,21 @@ use std::io::Write;
 
 use gatepass_client::auth::attempts::Attempts;
 use gatepass_client::auth::cache::{self, Cached};
-use gatepass_client::auth::{groups, login, renewal_process};
+use gatepass_client::auth::{groups, login};
 use gatepass_client::error::Error;
 use gatepass_client::exec_credential::{ExecCredential, ExecInfo};
 use gatepass_client::keys::sha256_base64url;
 use gatepass_client::os::platform::parent_pid;
 use gatepass_client::os::runtime::block_on;
 use gatepass_client::os::terminal::{DeferredUi, Terminal, Ui, dialog};
-use gatepass_client::store::Entry;
+use gatepass_client::store::{Entry, Store};
 use gatepass_terminal::wait;
 
 use crate::break_glass::emergency::{self, Emergency};
 use crate::cli::GetCredentialArgs;
 use crate::credential::invocation::{Invocation, Services};
 use crate::credential::recovery::replace_if_rejected;
+use crate::credential::stream_owner::keep_streams_open;
 use crate::credential::{obtain, version_probe};
 use crate::error::UsageError;
 use crate::kubernetes::target::Resolver;
@@ -45,6 +46,7 @@ pub fn get_credential(
 ) -> Result<(), Error> {
     let mut caller = Caller {
         exec_info: system.env.var("KUBERNETES_EXEC_INFO"),
+        store: None,
         system,
     };
     let invocation = &read_invocation(command, &caller)
@@ -57,6 +59,7 @@ pub fn get_credential(
     }
 
     let store = settings.store(&system.paths);
+    caller.store = store.as_ref().ok();
     let run = |ui: &dyn Ui| {
         let services = Services {
             paths: &system.paths,
@@ -96,7 +99,7 @@ pub fn get_credential(
 /// [`cache`], or a new one, which [`obtain`] gets from the session or by a login.
 ///
 /// Every kubectl command waits for this, so a cached credential is returned without threads or
-/// network access, unless the same process asks for it twice.
+/// network access, unless the caller may open a stream, or asks for the credential twice.
 fn run_steps(
     invocation: &Invocation,
     services: Services<'_>,
@@ -117,8 +120,8 @@ fn run_steps(
         return Err(Error::AlreadyReported);
     }
 
-    renewal_process::restart_if_needed(&ctx, &cached);
     if let Cached::Fresh(cached) = cached {
+        keep_streams_open(&ctx, caller.system.env, &invocation.info, &cached);
         groups::report_loss(&ctx, &cached);
         return replace_if_rejected(invocation, &ctx, caller.id(), cached);
     }
@@ -135,6 +138,7 @@ fn run_steps(
     }
 
     let issued = block_on(obtain::renew_or_log_in(&ctx, cached.valid()))??;
+    keep_streams_open(&ctx, caller.system.env, &invocation.info, &issued);
     groups::report_loss(&ctx, &issued);
     invocation.select(issued)
 }
@@ -169,6 +173,8 @@ struct Caller<'a> {
     /// The value of `KUBERNETES_EXEC_INFO`. `None` if the user ran the command directly, in which
     /// case every run prints its error.
     exec_info: Option<&'a str>,
+    /// `None` until the settings have been read, or if their store is unavailable.
+    store: Option<&'a Store>,
     system: &'a System<'a>,
 }
 
@@ -181,11 +187,11 @@ impl Caller<'_> {
     }
 
     fn attempts(&self, entry: &Entry<'_>) -> Attempts {
-        Attempts::new(
-            self.system.paths.state_dir(),
-            entry,
-            self.system.clock.now(),
-        )
+        let System { paths, clock, .. } = self.system;
+        match self.store {
+            Some(store) => Attempts::new(store, entry, clock.now()),
+            None => Attempts::new(&Store::files(paths.state_dir()), entry, clock.now()),
+        }
     }
 
     fn was_reported(&self, entry: &Entry<'_>) -> bool {

@@ -8,18 +8,21 @@ mod selection;
 mod summary;
 
 use std::collections::BTreeSet;
+use std::mem;
 use std::time::Duration;
 
 use gatepass_client::auth::attempts::Attempts;
+use gatepass_client::auth::context::SLOW_REFRESH_LOCK_TIMEOUT;
 use gatepass_client::config::settings::{IssuerUrl, Settings};
 use gatepass_client::config::trusted_issuers::{PinnedIdp, TrustedIssuer, TrustedIssuersFile};
 use gatepass_client::error::{CommandError, Error};
 use gatepass_client::oidc;
 use gatepass_client::os::clock::Clock;
+use gatepass_client::os::files::LockGuard;
 use gatepass_client::os::terminal::Ui;
 use gatepass_client::session::Session;
-use gatepass_client::store::lock::{LockKind, Locks};
-use gatepass_client::store::{SessionName, Store, StoreError};
+use gatepass_client::store::lock::{LockError, LockKind, Locks};
+use gatepass_client::store::{SessionName, Store, StoreError, StoredSecret};
 use gatepass_client::text::escape::Escaped;
 use gatepass_terminal::Screen;
 use gatepass_terminal::wait::wait_for;
@@ -34,8 +37,10 @@ use crate::kubernetes::context::Contexts;
 use crate::screen::Footnotes;
 use crate::system::System;
 
-/// How long to wait for a login or renewal in progress.
-const LOCK_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long to wait for a login in progress.
+const LOGIN_LOCK_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a refresh in progress may delay the revocation at the issuers.
+const REFRESH_LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The steps of a logout that failed. All other steps succeeded.
 #[derive(Debug, Default, thiserror::Error)]
@@ -240,7 +245,9 @@ impl LogoutContext<'_> {
 
         // Without these locks, a concurrent login or renewal could write the session back after it
         // is deleted, or rotate the refresh token while it is being revoked.
-        let login_lock = self.locks.acquire(&entry, LockKind::Login, LOCK_TIMEOUT);
+        let login_lock = self
+            .locks
+            .acquire(&entry, LockKind::Login, LOGIN_LOCK_TIMEOUT);
         let login_lock = wait_for("another command's login", login_lock).await;
         if login_lock.is_err() {
             // Continue without the lock, so that an abandoned login cannot prevent the logout.
@@ -250,9 +257,6 @@ impl LogoutContext<'_> {
             );
         }
 
-        let refresh_lock = self.locks.acquire(&entry, LockKind::Refresh, LOCK_TIMEOUT);
-        let _refresh_lock = refresh_lock.await?;
-
         let matching_issuers: Vec<_> = self
             .issuers
             .iter()
@@ -261,17 +265,14 @@ impl LogoutContext<'_> {
                 idp.issuer == name.idp && idp.client_id == name.client_id
             })
             .collect();
-        Attempts::new(&self.store.metadata_dir(), &entry, self.clock.now()).record_session_ended();
+        let _refresh_lock = self.lock_session(name, &matching_issuers).await?;
+        Attempts::new(self.store, &entry, self.clock.now()).record_session_ended();
 
         // Revoke at the issuers first, which cuts off cluster access for a stolen copy of the
         // session, and then at the identity provider. Delete local state last, because both steps
         // need the stored key and token.
         let stored_items = self.store.all(&entry);
-        let sessions: Vec<_> = stored_items
-            .iter()
-            .flatten()
-            .filter_map(|item| Session::read_ignoring_age(&item.secret))
-            .collect();
+        let sessions = parse_sessions(stored_items.as_deref().unwrap_or_default());
         let summary = self
             .revoke_sessions(name, &matching_issuers, &sessions)
             .await;
@@ -308,6 +309,29 @@ impl LogoutContext<'_> {
         let message = summary.message(&describe_session(name), Screen::stderr());
         self.ui.say(&message);
         Ok(LogoutOutcome::LoggedOut)
+    }
+
+    /// Takes the session's lock. A refresh at a slow identity provider can hold it for minutes, so
+    /// in that case, this first revokes the session at the issuers.
+    async fn lock_session(
+        &mut self,
+        name: &SessionName,
+        matching_issuers: &[&TrustedIssuer],
+    ) -> Result<LockGuard, LockError> {
+        let (locks, entry) = (self.locks.clone(), name.entry());
+        let lock = |timeout| locks.acquire(&entry, LockKind::Refresh, timeout);
+        if let Ok(guard) = lock(REFRESH_LOCK_TIMEOUT).await {
+            return Ok(guard);
+        }
+
+        // The revocation is repeated under the lock, and its failures are reported then.
+        let failures = mem::take(&mut self.failures);
+        for session in parse_sessions(&self.store.all(&entry).unwrap_or_default()) {
+            issuers::revoke_everywhere(self, &session, matching_issuers, &name.profile).await;
+        }
+        self.failures = failures;
+
+        lock(SLOW_REFRESH_LOCK_TIMEOUT).await
     }
 
     /// Revokes each stored copy of a session.
@@ -446,6 +470,11 @@ impl LogoutContext<'_> {
             }
         }
     }
+}
+
+fn parse_sessions(stored: &[StoredSecret]) -> Vec<Session> {
+    let secrets = stored.iter().map(|item| item.secret.as_slice());
+    secrets.filter_map(Session::read_ignoring_age).collect()
 }
 
 fn has_recorded_login(name: &SessionName, matching_issuers: &[&TrustedIssuer]) -> bool {

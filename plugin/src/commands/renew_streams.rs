@@ -1,124 +1,131 @@
-//! `renew-streams`: the background process that renews the stored session while it has open
-//! streams. It has no terminal and never starts a login.
+//! `renew-streams`: the background process that keeps the streams of one session open, for the
+//! program that has asked for its credential. It has no terminal and never starts a login.
 
-use std::cell::RefCell;
+mod tokens;
 
-use gatepass_client::auth::cache;
 use gatepass_client::auth::context::{AuthContext, Purpose, TrustedContext};
-use gatepass_client::auth::credential::Credential;
-use gatepass_client::auth::credential_renewal::renew;
-use gatepass_client::auth::renewal_process::roster::Roster;
-use gatepass_client::auth::renewal_process::turn;
-use gatepass_client::auth::streams::{Lease, Progress, keep_open};
-use gatepass_client::config::settings::{Settings, TargetOptions};
+use gatepass_client::auth::renewal_process::{Claim, Job, Registry};
+use gatepass_client::auth::streams::{Cadence, Progress, keep_open};
+use gatepass_client::config::settings::{Environment, Settings, TargetOptions};
 use gatepass_client::error::Error;
+use gatepass_client::exec_credential::ExecInfo;
+use gatepass_client::http::Route;
 use gatepass_client::os::clock::{Clock, sleep};
+use gatepass_client::os::platform::release_parent;
+use gatepass_client::os::process::Process;
 use gatepass_client::os::runtime::block_on;
 use gatepass_client::os::terminal::Terminal;
 use time::Duration;
+use tokens::Tokens;
 use tokio::sync::Mutex;
 
 use crate::system::System;
 
-pub fn renew_streams(target: &TargetOptions, system: &System<'_>) -> Result<(), Error> {
-    let System {
-        env,
-        ref paths,
-        clock,
-        ..
-    } = *system;
+/// Most callers end at once, so the process first looks this often whether it should exit.
+const MIN_POLL_INTERVAL: Duration = Duration::milliseconds(20);
+const MAX_POLL_INTERVAL: Duration = Duration::SECOND;
+
+pub fn renew_streams(target: &TargetOptions, job: &Job, system: &System<'_>) -> Result<(), Error> {
+    let mut caller = match job.caller.map(Process::find) {
+        Some(None) => return Ok(()),
+        found => found.flatten(),
+    };
 
     // The issuer's CA is pinned by now, and this variable may name a temporary file.
-    let env = env.with([("GATEPASS_ISSUER_CA", "")].into_iter());
+    let env = system.env.with([("GATEPASS_ISSUER_CA", "")].into_iter());
     let load_settings = || Settings::for_user(target, &env, system.read_config_file()?);
     let settings = load_settings()?;
 
-    let store = settings.store(paths)?;
+    let store = settings.store(&system.paths)?;
+    let route = inherited_route(&env).filter(|_| job.has_route);
     let context = AuthContext {
         purpose: Purpose::Background,
         ui: &Terminal::NON_INTERACTIVE,
+        route: route.as_ref(),
         ..system.auth_context(settings.issuer()?, &settings, &store)
     };
-    let trusted = context.pinned()?;
+    let context = context.pinned()?;
 
-    let last_read = RefCell::new(None);
-    let credential = || {
-        // If the keyring is locked, continue with the last credential, because it may be unlocked
-        // again in time.
-        if let Ok(stored) = context.store.load(&context.credential_entry()) {
-            last_read.replace(stored.and_then(|bytes| Credential::read(&bytes)));
-        }
-        last_read.borrow().clone()
-    };
-
-    let credential_id = credential().map(|credential| credential.credential_id);
-    let Some(mut member) =
-        Roster::new(&store, context.credential_entry()).join(credential_id.as_deref())
-    else {
+    let Some(claim) = Registry::new(&store, context.credential_entry()).claim(job.key) else {
         return Ok(());
     };
 
-    // Tell `doctor`, as when the macOS keychain does not know this version of the plugin.
-    if let Err(error) = store.load(&context.credential_entry()) {
-        let failure = Some((&Error::from(error)).into());
-        member.report(&Progress {
-            open_requests: 0,
-            failure,
-        });
-    }
-    let member = RefCell::new(member);
+    // Do not keep the caller's directory busy, or its volume mounted.
+    let state_dir = system.paths.state_dir();
+    let had_state_dir = std::env::set_current_dir(state_dir).is_ok();
+    let tokens = Tokens::new(&context, job, &load_settings);
+    release_parent();
 
-    // Do not keep a directory busy, or a volume mounted.
-    let had_state_dir = std::env::set_current_dir(paths.state_dir()).is_ok();
-    // Any other check would create the directory of a deleted home again.
-    let is_home_deleted = || had_state_dir && !paths.state_dir().exists();
-
-    let latest = || {
-        let lease = Lease::from_credential(&credential()?, clock.now())?;
-        Some(lease.after_turns(member.borrow().rank()))
+    // The test for a logout comes last, because it would create a deleted home directory again.
+    let should_exit = || {
+        caller.as_mut().is_some_and(|caller| !caller.is_running())
+            || had_state_dir && !state_dir.exists()
+            || is_logged_out(&context)
     };
-    let renew_by_last_route = async |lock| {
-        let route = credential().and_then(|credential| credential.route);
-        let context = AuthContext {
-            settings: &load_settings()?,
-            route: route.as_ref(),
-            ..context
-        };
-        renew(&context.pinned()?, Some(lock)).await
-    };
-
-    let renewing = Mutex::new(());
-    let take_turn = async || {
-        // Another process's renewal, finished or not, says nothing about this one's environment.
-        let Some(lock) = turn::wait(&context, || member.borrow().rank()).await else {
-            return Ok(());
-        };
-        if cache::load(&context).fresh().is_some() {
-            return Ok(());
-        }
-
-        let _renewing = renewing.lock().await;
-        let renewed = renew_by_last_route(lock).await;
-        member.borrow_mut().report_renewal(renewed.is_ok());
-        last_read.replace(Some(renewed?));
-        Ok(())
-    };
-    let report = |progress: &Progress| member.borrow_mut().report(progress);
-    let should_exit =
-        || is_home_deleted() || is_logged_out(&trusted) || member.borrow().is_surplus();
 
     Ok(block_on(async {
         tokio::select! {
-            () = keep_open(&context, latest, take_turn, report) => {}
-            () = until_exit(clock, &renewing, should_exit) => {}
+            () = serve(&context, job, &tokens, claim) => {}
+            () = until_exit(system.clock, &tokens.renewing, should_exit) => {}
         }
     })?)
 }
 
-/// Never returns during a renewal, because that could lose a rotated refresh token.
-async fn until_exit(clock: &dyn Clock, renewing: &Mutex<()>, should_exit: impl Fn() -> bool) {
+fn inherited_route(env: &Environment) -> Option<Route> {
+    let info = ExecInfo::parse(env.var("KUBERNETES_EXEC_INFO")?).ok()?;
+    info.cluster.route()
+}
+
+/// Keeps the job's streams open until it has none, or until that needs the user.
+async fn serve<'a>(
+    context: &'a TrustedContext<'_>,
+    job: &Job,
+    tokens: &Tokens<'_>,
+    mut claim: Claim<'a>,
+) {
+    // Tell `doctor`, as when the macOS keychain does not know this version of the plugin.
+    if let Err(error) = tokens.get_first().await {
+        let progress = Progress {
+            open_requests: None,
+            failure: Some((&error).into()),
+        };
+        claim.report(&job.credential_id, &progress);
+        return;
+    }
+
+    let cadence = Cadence::AtCheckpoints {
+        first_expiry: job.expires,
+    };
     loop {
-        sleep(clock, Duration::SECOND).await;
+        let renew = async |timeout| tokens.renew(timeout).await;
+        let report = |progress: &Progress| claim.report(&tokens.credential_id(), progress);
+        keep_open(context, cadence, || tokens.latest(), renew, report).await;
+
+        // A command that has just stored a new credential found this process running, and started
+        // none. Any later command starts its own.
+        drop(claim);
+        if !tokens.has_new_credential() {
+            return;
+        }
+
+        match Registry::new(context.store, context.credential_entry()).claim(job.key) {
+            Some(again) => claim = again,
+            None => return,
+        }
+    }
+}
+
+/// Never returns during a renewal, because that could lose a rotated refresh token.
+async fn until_exit(
+    clock: &dyn Clock,
+    renewing: &Mutex<()>,
+    mut should_exit: impl FnMut() -> bool,
+) {
+    let mut interval = MIN_POLL_INTERVAL;
+    loop {
+        sleep(clock, interval).await;
+        interval = MAX_POLL_INTERVAL.min(interval * 2_i32);
+
         let _idle = renewing.lock().await;
         if should_exit() {
             return;
@@ -136,8 +143,6 @@ fn is_logged_out(context: &TrustedContext<'_>) -> bool {
 #[cfg(test)]
 mod tests {
     use gatepass_client::os::clock::SystemClock;
-    use gatepass_client::testing::fake_home::{FakeHome, UNREACHABLE_URL};
-    use gatepass_client::testing::fixtures::test_session;
 
     use super::*;
 
@@ -155,25 +160,5 @@ mod tests {
 
         let _renewing = renewing.lock().await;
         assert!(!exits(true).await);
-    }
-
-    #[tokio::test]
-    async fn failure_does_not_fail_waiting_commands() {
-        let home = FakeHome::new(UNREACHABLE_URL, false);
-        let command = home.trusted(|_| {});
-        command.save_session(&test_session("alice", command.clock.now(), "t"), "session");
-        let background = AuthContext {
-            purpose: Purpose::Background,
-            ..home.context()
-        };
-        let error = renew(&background.pinned().unwrap(), None)
-            .await
-            .err()
-            .unwrap();
-        assert!(error.to_string().contains("cannot be reached"), "{error}");
-        assert_eq!(command.attempts().last_failure(), None);
-        let error = renew(&command, None).await.err().unwrap();
-        assert!(error.to_string().contains("cannot be reached"), "{error}");
-        assert!(command.attempts().last_failure().is_some());
     }
 }

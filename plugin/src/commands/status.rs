@@ -164,7 +164,7 @@ fn build_row(
 ) -> StatusRow {
     let idp = &trusted.identity_provider;
     let entry = trusted.credential_entry(profile);
-    let attempts = Attempts::new(&store.metadata_dir(), &entry, now);
+    let attempts = Attempts::new(store, &entry, now);
     let stored = store.find(&entry).ok().flatten();
     let cached = stored
         .as_ref()
@@ -193,7 +193,7 @@ fn build_row(
     let credential = cached
         .zip(stored)
         .and_then(|(cached, stored)| credential_row(cached, stored.backend, now));
-    let background_renewal = renewal_process::state(store, &entry).filter(|record| {
+    let background_renewal = renewal_process::state(store, &entry, now).filter(|record| {
         let has_failed =
             record.progress.failure.is_some() && session.state == SessionState::Present;
         record.pid.is_some() || has_failed

@@ -5,9 +5,10 @@
 //! Other plugins that need no cluster, such as `kubectl krew`, still start a login.
 
 use std::ffi::OsString;
-use std::path::Path;
 
 use gatepass_client::os::platform::process_ancestry;
+
+use super::kubectl_command::subcommand;
 
 /// Only the direct parent counts: on Windows, `kubectl gatepass who` stays an ancestor of the
 /// kubectl that sends its request.
@@ -18,25 +19,11 @@ pub fn parent_needs_no_credential() -> bool {
 }
 
 fn needs_no_credential(command_line: &[OsString]) -> bool {
-    let [program, args @ ..] = command_line else {
-        return false;
-    };
-    if Path::new(program).file_stem() != Some("kubectl".as_ref()) {
-        return false;
+    match subcommand(command_line) {
+        Some(("config" | "completion", _)) => true,
+        Some(("gatepass", args)) => args.iter().all(|word| word != "get-credential"),
+        _ => false,
     }
-
-    let mut words = args.iter().map(|arg| arg.to_string_lossy());
-    while let Some(word) = words.next() {
-        match &*word {
-            "config" | "completion" => return true,
-            "gatepass" => return words.all(|word| word != "get-credential"),
-            "--context" | "--kubeconfig" | "--namespace" | "-n" => _ = words.next(),
-            flag if flag.starts_with('-') && flag.contains('=') => {}
-            // After an unknown flag, the next word may be its value.
-            _ => return false,
-        }
-    }
-    false
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use gatepass_client::config::ca_bundle::same_cas;
 use gatepass_client::exec_credential::ExecCluster;
 use gatepass_client::http::{self, Connector, HttpError, Trust};
-use gatepass_client::text::server::{same_url, server_url};
+use gatepass_client::text::server::same_url;
 
 /// How to reach an API server or a gateway.
 #[derive(Clone, Debug)]
@@ -44,11 +44,10 @@ impl Endpoint {
 
     /// How kubectl reaches a cluster. `insecure-skip-tls-verify` is ignored.
     pub fn for_cluster(cluster: &ExecCluster) -> Option<Self> {
-        let server = server_url(cluster.server.as_ref()?)?;
-        let proxy = cluster.proxy_url.clone();
+        let route = cluster.route()?;
         let url = cluster.verified_url()?;
 
-        let route = (proxy.is_some() || url != server).then_some(http::Route { server, proxy });
+        let route = (route.proxy.is_some() || url != route.server).then_some(route);
         Some(Self {
             url: url.as_str().trim_end_matches('/').into(),
             ca: cluster.ca(),

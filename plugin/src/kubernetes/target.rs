@@ -149,12 +149,8 @@ impl<'a> Resolver<'a> {
         settings: &Settings,
         declares_gateway: bool,
     ) -> (ServerKind, Option<Route>) {
-        let Some(server) = cluster.server.as_deref().and_then(server_url) else {
+        let Some(route) = cluster.route() else {
             return (ServerKind::Api, None);
-        };
-        let route = Route {
-            server,
-            proxy: cluster.proxy_url.clone(),
         };
         if same_url(route.server.as_str(), issuer.as_str()) {
             return (ServerKind::Gateway, route.proxy.is_some().then_some(route));

@@ -69,6 +69,22 @@ fn reads_the_tenant_of_a_session_and_of_a_trusted_issuer() {
 }
 
 #[test]
+fn reads_which_replaced_sessions_were_handed_over() {
+    let (_, key) = SessionKey::generate().unwrap();
+    let earlier = SESSION.replace("KEY", &BASE64.encode(&key));
+    let fingerprint = "aXmcr-DFupnOLIWp7jzEumB6zngB8DZAuUlQMXUBCY0";
+
+    for (member, is_handed_over) in [(r#","isHandedOver":true"#, true), ("", false)] {
+        let replaced = format!(r#""replaced":[{{"session":{earlier},"clusters":[]{member}}}]"#);
+        let session = earlier.replace(r#""scopes""#, &format!(r#"{replaced},"scopes""#));
+
+        let session = Session::read(session.as_bytes(), LOGIN_TIME).unwrap();
+
+        assert_eq!(session.has_taken_over(fingerprint), is_handed_over);
+    }
+}
+
+#[test]
 fn reads_files_from_first_release() {
     let home = tempfile::tempdir().unwrap();
     let paths = Paths::from_env(|_| Some(home.path().to_path_buf())).unwrap();

@@ -1,16 +1,19 @@
 //! kubectl on Windows, run under Wine. `tests/scripts/other-systems` builds the binaries.
 
 use std::fs;
+use std::time::Duration;
 
 use harness::break_glass::participant::{KeyKind, Participant};
 use harness::break_glass::quorum::{OPEN_ARGS, Quorum, verification_words};
 use harness::kubernetes::cluster::base64;
 use harness::net::pki::TestCa;
 use harness::system::clock::unix_time;
-use harness::system::process::until;
+use harness::system::process::{until, within};
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;
 use serde_json::json;
+
+use crate::gateway::renewal::{allow_watches, require_renewal};
 
 static DIRS: TestDirs = TestDirs::new("windows");
 
@@ -57,22 +60,31 @@ fn session_works_from_login_to_logout() {
 
 #[test]
 #[ignore = "platforms: needs Wine"]
-fn kubectl_does_not_wait_for_background_renewal() {
-    let world = World::with_setup(&DIRS, "renewal", |setup| {
-        setup.edit(|config| config["gateway"] = json!({"streams": {"requireRenewal": true}}));
-    });
-    let alice = world.machine_via_gateway("alice");
-    alice.switch_to_windows();
-    assert_eq!(alice.whoami()["username"], "alice");
+fn watch_outlasts_its_certificate_and_the_process_ends_with_kubectl() {
+    let world = World::with_setup(&DIRS, "renewal", require_renewal);
+    world.idp.set_user("wilma", &json!({}));
+    allow_watches(&world.cluster, "wilma");
+    let wilma = world.machine_via_gateway("wilma");
+    wilma.switch_to_windows();
     let is_running = || {
-        alice
-            .gatepass(&["status"])
-            .stdout
-            .contains("in the background")
+        let status = wilma.gatepass(&["status"]).stdout;
+        status.contains("in the background")
     };
-    until("the process outlives kubectl", is_running);
-    alice.gatepass(&["logout"]).expect_ok();
-    until("the process exits", || !is_running());
+    wilma.whoami();
+    assert!(!is_running());
+
+    // The watch ends by itself half a minute after its first certificate could have kept it open.
+    let start = unix_time();
+    let path = "/api/v1/namespaces/kube-public/configmaps?watch=true&timeoutSeconds=120";
+    let watch = wilma.start_kubectl(&["get", "--raw", path]);
+    until("the process runs", is_running);
+    watch.finish(&wilma).expect_ok();
+    assert!(unix_time() >= start + 120);
+
+    // A process that waited for its token to expire would take longer.
+    within(Duration::from_secs(20), "the process exits", || {
+        !is_running()
+    });
 }
 
 #[test]

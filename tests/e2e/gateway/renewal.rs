@@ -49,22 +49,12 @@ pub(crate) fn is_running(pid: u64) -> bool {
     fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|command_line| !command_line.is_empty())
 }
 
-fn kill(pid: u64) {
+pub(crate) fn kill(pid: u64) {
     let status = Command::new("sh")
         .args(["-c", &format!("kill -KILL {pid}")])
         .status();
     assert!(status.expect("sh runs").success());
     until("the process has exited", || !is_running(pid));
-}
-
-/// Kills all of the user's background processes, of which there must be at least one.
-pub(crate) fn kill_background_processes(user: &Machine) {
-    kill(background_process(user));
-    while let Some(pid) = renewal_status(user)["pid"].as_u64() {
-        if is_running(pid) {
-            kill(pid);
-        }
-    }
 }
 
 /// Waits until the gateway has closed one of the user's requests, and returns the reason. Fails if
@@ -93,242 +83,253 @@ pub(crate) fn allow_watches(cluster: &harness::kubernetes::cluster::Cluster, use
 
 pub(crate) const WATCH: [&str; 3] = ["get", "configmaps", "--watch"];
 
+fn wait_for_streams(issuer: &Issuer, count: usize) {
+    until("the streams are open", || {
+        let records = issuer.audit().into_iter();
+        let opened = records.filter(|record| record["event"] == "gateway.opened");
+        opened.count() >= count
+    });
+}
+
+/// The IDs of the background processes for this issuer.
+fn processes_for(issuer: &Issuer) -> Vec<u64> {
+    let arguments = format!("renew-streams\0--issuer={}\0", issuer.url);
+    let entries = fs::read_dir("/proc").expect("Linux has /proc").flatten();
+    let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    pids.filter(|pid| {
+        let command_line = fs::read_to_string(format!("/proc/{pid}/cmdline"));
+        command_line.is_ok_and(|command_line| command_line.contains(&arguments))
+    })
+    .collect()
+}
+
+/// A user who may watch, and whose clock the test moves. The issuer's clock stays, or the gateway
+/// would find its revocations stale.
+fn user_with_clock(world: &World, name: &str) -> (Machine, Clock) {
+    let clock = Clock::new(&world.dir, 0);
+    world.idp.set_user(name, &json!({}));
+    allow_watches(&world.cluster, name);
+
+    let user = Machine::without_desktop(&world.dir.join(name), name, &world.idp, Some(&clock));
+    user.trust_issuer(&world.issuer);
+    user.write_kubeconfig(&kubeconfig(vec![world.issuer.gateway_entry("here")]));
+    user.whoami();
+    (user, clock)
+}
+
+/// The age in seconds at which a credential with the default lifetime is due for renewal.
+const DUE: i64 = 520;
+
+fn credential_id(user: &Machine) -> Value {
+    user.gatepass(&["status", "-o", "json"]).json()[0]["credential"]["credentialId"].take()
+}
+
+fn wait_for_renewal(user: &Machine, old_id: &Value) {
+    until("a background process has stored a new credential", || {
+        Some(credential_id(user)).filter(|id| id.is_string() && id != old_id)
+    });
+}
+
 #[test]
-fn background_process_runs_from_login_to_logout() {
+fn each_stream_has_a_process_that_ends_with_it() {
     let world = World::behind_gateway(&DIRS, "lifecycle");
     world.idp.set_user("wanda", &json!({}));
     allow_watches(&world.cluster, "wanda");
     let wanda = world.machine_via_gateway("wanda");
+    wanda.gatepass(&["login", &world.issuer.url]).expect_ok();
+    wanda.kubectl(&["get", "configmaps"]);
+    assert_eq!(processes_for(&world.issuer), [0; 0]);
+
     // The process must not keep a file that the caller passed to kubectl.
-    wanda
-        .start("sh", &["-c", "kubectl auth whoami 7>inherited"])
-        .finish(&wanda)
-        .expect_ok();
+    let script = "exec kubectl get configmaps --watch 7>inherited";
+    let mut first_watch = wanda.start("sh", &["-c", script]);
     let first = background_process(&wanda);
     let files = fs::read_dir(format!("/proc/{first}/fd")).expect("the process runs");
     let mut files = files
         .flatten()
         .filter_map(|entry| fs::read_link(entry.path()).ok());
     assert!(!files.any(|path| path.ends_with("inherited")));
-    assert!(
-        wanda
-            .gatepass(&["status"])
-            .stdout
-            .contains(&format!("in the background (process {first})"))
-    );
 
-    kill(first);
+    // It has not yet asked the gateway how many requests are open.
+    let status = wanda.gatepass(&["status"]).stdout;
+    let line = format!("in the background (process {first})\n");
+    assert!(status.contains(&line), "{status}");
+
+    let mut second_watch = wanda.start_kubectl(&WATCH);
+    wait_for_streams(&world.issuer, 2);
+    assert_eq!(processes_for(&world.issuer).len(), 2);
+
+    first_watch.press("\x03");
+    until("the first process exits", || !is_running(first));
+    assert_eq!(processes_for(&world.issuer), [background_process(&wanda)]);
+
+    second_watch.press("\x03");
+    until("no process runs", || {
+        processes_for(&world.issuer).is_empty()
+    });
+    assert!(renewal_status(&wanda).is_null());
     assert!(
-        wanda
+        !wanda
             .gatepass(&["doctor"])
             .stdout
-            .contains("open is not running")
+            .contains("shells and watches")
     );
-    wanda.whoami();
-    assert_ne!(background_process(&wanda), first);
-    assert_eq!(
-        world.issuer.issued_count(),
-        1,
-        "the cached credential was enough"
-    );
-
-    let _watch = wanda.start_kubectl(&WATCH);
-    until("the watch is open", || {
-        world
-            .issuer
-            .audit()
-            .into_iter()
-            .find(|record| record["event"] == "gateway.opened")
-    });
-    background_process(&wanda);
-    let login = wanda.gatepass(&["login"]).expect_ok();
-    assert!(
-        login
-            .stderr
-            .contains("will be closed within minutes: 1 in cluster lifecycle"),
-        "{}",
-        login.stderr
-    );
-
-    let last = background_process(&wanda);
-    wanda.gatepass(&["logout"]).expect_ok();
-    within(Duration::from_secs(45), "the process exits", || {
-        !is_running(last)
-    });
-    assert!(wanda.stored_sessions().is_empty());
 }
 
 #[test]
-fn background_process_outlives_the_terminal() {
-    let world = World::with_setup(&DIRS, "hangup", require_renewal);
-    let alice = world.machine_via_gateway("alice");
+fn scripts_with_one_environment_share_a_process_until_logout() {
+    let world = World::behind_gateway(&DIRS, "scripts");
+    let mut alice = world.machine_via_gateway("alice");
     alice.whoami();
-    kill(background_process(&alice));
+
     // The plugin leads the terminal's session, so its exit sends SIGHUP to every process that has
     // not left its process group yet.
-    alice
-        .start(
-            "kubectl-gatepass",
-            &["get-credential", "--issuer", &world.issuer.url],
-        )
-        .finish(&alice)
-        .expect_ok();
-    background_process(&alice);
+    let get_credential = |user: &Machine| {
+        let args = ["get-credential", "--issuer", &world.issuer.url];
+        user.start("kubectl-gatepass", &args)
+            .finish(user)
+            .expect_ok();
+        processes_for(&world.issuer).len()
+    };
+    assert_eq!([get_credential(&alice), get_credential(&alice)], [1, 1]);
+
+    alice.set_env("NO_PROXY", "*");
+    assert_eq!(get_credential(&alice), 2);
+
+    alice.gatepass(&["logout"]).expect_ok();
+    until("no process runs", || {
+        processes_for(&world.issuer).is_empty()
+    });
+    assert!(alice.stored_sessions().is_empty());
 }
 
 #[test]
-fn next_command_starts_process_if_none_works() {
-    let mut world = World::with_setup(&DIRS, "handover", |setup| {
-        setup.edit(|config| config["gateway"] = json!({"streams": {"renewalGrace": "30s"}}));
-    });
-    let alice = world.machine_via_gateway("alice");
-    alice.whoami();
-    let first = background_process(&alice);
-    world.issuer.shut_down();
-    until("the process fails but goes on", || {
-        let status = renewal_status(&alice);
-        status["pid"] == first && status["failure"].is_object()
-    });
+fn stream_does_not_depend_on_another_programs_process() {
+    let world = World::behind_gateway(&DIRS, "broken-neighbor");
+    let (olga, clock) = user_with_clock(&world, "olga");
 
-    alice
-        .kubectl(&["get", "--raw=/api"])
-        .expect_refused(&["Unable to connect to the server"]);
-    until("a successor has started", || {
-        background_process(&alice) != first
-    });
-    world.issuer.start_again();
-    until("its successor works", || {
-        let status = renewal_status(&alice);
-        status["pid"].is_u64() && status["failure"].is_null()
-    });
-}
-
-#[test]
-fn older_process_renews_beside_broken_newer_one() {
-    let world = World::with_setup(&DIRS, "broken-newer", |setup| {
-        setup.edit(|config| config["gateway"] = json!({"streams": {"requireRenewal": true}}));
-    });
-    // Only the client's clock jumps, or the gateway would find its revocations stale.
-    let clock = Clock::new(&world.dir, 0);
-    let skip_to_renewal = |number: i64| clock.set(number * 520);
-
-    world.idp.set_user("olga", &json!({}));
-    allow_watches(&world.cluster, "olga");
-    let olga = Machine::without_desktop(&world.dir.join("olga"), "olga", &world.idp, Some(&clock));
-    olga.trust_issuer(&world.issuer);
-    olga.write_kubeconfig(&kubeconfig(vec![world.issuer.gateway_entry("here")]));
-    olga.whoami();
-    let older = background_process(&olga);
-
-    // The next credential comes with a newer process, whose own configuration then breaks.
-    skip_to_renewal(1);
+    // Another program has a process too, whose own configuration then breaks.
     let config_home = olga.dir.join("other-config");
     let config = config_home.join("gatepass/config.yaml");
     fs::create_dir_all(config_home.join("gatepass")).expect("the test directory is writable");
     fs::copy(olga.dir.join("config/gatepass/config.yaml"), &config)
         .expect("the configuration exists");
-    let mut kubectl = olga.command("kubectl");
-    olga.run(
-        kubectl
-            .args(["get", "--raw=/api"])
-            .env("XDG_CONFIG_HOME", config_home),
-    )
-    .expect_ok();
-    let newer = until("the newer process is first", || {
-        Some(background_process(&olga)).filter(|pid| *pid != older)
-    });
+    let mut script = olga.get_credential_command_at_gateway(&world.issuer);
+    olga.run(script.env("XDG_CONFIG_HOME", config_home))
+        .expect_ok();
     fs::write(config, "{").expect("the test owns the file");
 
     let mut watch = olga.start_kubectl(&WATCH);
-    until("the watch is open", || {
-        world
-            .issuer
-            .audit()
-            .into_iter()
-            .find(|record| record["event"] == "gateway.opened")
-    });
-    let credential_id =
-        || olga.gatepass(&["status", "-o", "json"]).json()[0]["credential"]["credentialId"].take();
-    let due = credential_id();
-    skip_to_renewal(2);
-    until("the older process has stored a new credential", || {
-        Some(credential_id()).filter(|id| id.is_string() && *id != due)
-    });
-    assert!(is_running(older) && is_running(newer));
+    wait_for_streams(&world.issuer, 1);
+    let due = credential_id(&olga);
+    clock.set(DUE);
 
-    // Once only the broken process is left, a command starts another.
-    kill(older);
-    skip_to_renewal(3);
-    until("the newer process fails", || {
-        renewal_status(&olga)["failure"].is_object()
+    wait_for_renewal(&olga, &due);
+    assert!(watch.exit_status().is_none());
+}
+
+#[test]
+fn second_login_takes_over_only_a_session_that_the_provider_refreshes() {
+    let world = World::behind_gateway(&DIRS, "second-login");
+    let (hana, clock) = user_with_clock(&world, "hana");
+    let _watch = hana.start_kubectl(&WATCH);
+    wait_for_streams(&world.issuer, 1);
+    let process = background_process(&hana);
+
+    // Some providers keep only a user's newest refresh token.
+    world.idp.set(&json!({"oneGrant": true}));
+    let login = hana.gatepass(&["login"]).expect_ok();
+    assert!(!login.stderr.contains("will be closed"), "{}", login.stderr);
+
+    // The process renews the new session's credential, because the old session has a request.
+    for round in 1..=2 {
+        let due = credential_id(&hana);
+        clock.set(round * DUE);
+        wait_for_renewal(&hana, &due);
+    }
+    assert_eq!(
+        renewal_status(&hana),
+        json!({"pid": process, "openRequests": 1})
+    );
+
+    world.idp.revoke("hana");
+    hana.gatepass(&["login"]).expect_ok();
+    let issued = world.issuer.issued_count();
+    clock.set(3 * DUE);
+    until("the process gives up", || !is_running(process));
+    assert_eq!(world.issuer.issued_count(), issued);
+}
+
+#[test]
+fn doctor_says_what_the_gateway_does_in_an_outage() {
+    let world = World::behind_gateway(&DIRS, "outage");
+    world.idp.set(&json!({"ttl": {"IdToken": 120}}));
+    let (dora, clock) = user_with_clock(&world, "dora");
+    let mut watch = dora.start_kubectl(&WATCH);
+    wait_for_streams(&world.issuer, 1);
+
+    world.idp.set(&json!({"fail": {"/token": 503}}));
+    clock.set(125);
+    until("the process fails", || {
+        renewal_status(&dora)["failure"].is_object()
     });
-    olga.whoami();
-    until("a successor is first", || {
-        background_process(&olga) != newer
-    });
+
+    let doctor = dora.gatepass(&["doctor"]).stdout;
+    assert!(doctor.contains("The gateway keeps them open"), "{doctor}");
     assert!(watch.exit_status().is_none());
 }
 
 #[test]
 #[ignore = "tools: needs two minutes of real time"]
-fn oldest_process_keeps_watch_open_after_two_time_out() {
-    let world = World::with_setup(&DIRS, "two-stale", |setup| {
+fn watch_and_session_survive_a_slow_provider() {
+    let world = World::with_setup(&DIRS, "slow", |setup| {
         require_renewal(setup);
         setup.edit(|config| config["gateway"]["streams"]["renewalGrace"] = "1m".into());
     });
-    // Every renewal needs a refresh.
-    world.idp.set(&json!({"ttl": {"IdToken": 30}}));
-    world.idp.set_user("hana", &json!({}));
-    allow_watches(&world.cluster, "hana");
-    let hana = world.machine_via_gateway("hana");
-
-    let mut processes = Vec::new();
-    for _ in 0..3 {
-        hana.gatepass(&["login", &world.issuer.url]).expect_ok();
-        processes.push(until("a new process is first", || {
-            Some(background_process(&hana)).filter(|pid| !processes.contains(pid))
-        }));
-    }
+    // Every renewal needs a refresh, which rotates the refresh token.
+    world.idp.set(&json!({"ttl": {"IdToken": 60}}));
+    world.idp.set_user("sam", &json!({}));
+    allow_watches(&world.cluster, "sam");
+    let sam = world.machine_via_gateway("sam");
+    let mut watch = sam.start_kubectl(&WATCH);
+    wait_for_streams(&world.issuer, 1);
     let end_of_grace = unix_time() + 120;
-    let mut watch = hana.start_kubectl(&WATCH);
 
-    // The issuer probes the same endpoint once the credential has expired.
-    let refreshes = || world.idp.stats().requests("plugin /token");
-    let before = refreshes();
-    world.idp.set(&json!({"fail": {"/token": "hang"}}));
-    until("the second refresh hangs", || refreshes() >= before + 2);
-    world.idp.set(&json!({"fail": {}}));
-
+    world.idp.set(&json!({"latencyMs": {"/token": 25_000}}));
     until("the first credential keeps nothing open", || {
         unix_time() > end_of_grace + 5
     });
+    world.idp.set(&json!({"latencyMs": {}}));
+
     assert!(watch.exit_status().is_none());
-    assert_eq!(background_process(&hana), processes[0]);
+    sam.whoami();
+    assert_eq!(sam.opened_urls().len(), 1);
 }
 
 #[test]
 fn reports_nothing_once_requirement_is_off() {
-    let mut world = World::with_setup(&DIRS, "turned-off", require_renewal);
-    let alice = world.machine_via_gateway("alice");
-    alice.whoami();
-    background_process(&alice);
+    let mut world = World::behind_gateway(&DIRS, "turned-off");
+    let (tess, clock) = user_with_clock(&world, "tess");
+    tess.get_credential(&world.issuer).expect_ok();
     world.issuer.shut_down();
+    clock.set(DUE);
     until("the process fails", || {
-        renewal_status(&alice)["failure"].is_object()
+        renewal_status(&tess)["failure"].is_object()
     });
+
     world
         .issuer
         .edit(|config| config["gateway"] = json!({"streams": {"requireRenewal": false}}));
     world.issuer.start_again();
     assert!(
-        !alice
+        !tess
             .gatepass(&["doctor"])
             .stdout
             .contains("shells and watches")
     );
-    alice.forget_credential();
-    alice.whoami();
-    assert!(renewal_status(&alice).is_null());
+
+    tess.whoami();
+    assert!(renewal_status(&tess).is_null());
 }
 
 #[test]
@@ -338,13 +339,10 @@ fn starts_no_process_unless_required() {
         setup.edit(|config| config["gateway"]["streams"] = json!({"requireRenewal": false}));
     });
     let alice = world.machine_via_gateway("alice");
-    alice.whoami();
-    assert!(
-        !alice
-            .gatepass(&["doctor"])
-            .stdout
-            .contains("shells and watches")
-    );
+
+    alice.get_credential(&world.issuer).expect_ok();
+
+    assert_eq!(processes_for(&world.issuer), [0; 0]);
     assert!(renewal_status(&alice).is_null());
 }
 
@@ -384,13 +382,7 @@ fn keycloak_offboarding_closes_watches() {
 
     let [mut entitled_watch, _disabled_watch, _demoted_watch] =
         users.each_ref().map(|user| user.start_kubectl(&WATCH));
-    until("the watches are open", || {
-        let opened = issuer
-            .audit()
-            .into_iter()
-            .filter(|record| record["event"] == "gateway.opened");
-        opened.count() == 3
-    });
+    wait_for_streams(&issuer, 3);
 
     keycloak.disable("kc-disabled");
     keycloak.remove_from_group("kc-demoted");

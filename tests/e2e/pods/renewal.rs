@@ -12,15 +12,14 @@ use harness::issuer::IssuerSetup;
 use harness::kubernetes::node::Node;
 use harness::net::http::{Http, free_port};
 use harness::system::clock::unix_time;
-use harness::system::process::within;
+use harness::system::process::{until, within};
 use harness::system::terminal::Terminal;
 use harness::system::test_dirs::TestDirs;
 use serde_json::json;
 
 use crate::clients::libraries::set_up;
 use crate::gateway::renewal::{
-    WATCH, allow_watches, background_process, close_reason, is_running, kill_background_processes,
-    require_renewal,
+    WATCH, allow_watches, background_process, close_reason, is_running, kill, require_renewal,
 };
 
 static DIRS: TestDirs = TestDirs::new("pod_renewal");
@@ -38,6 +37,15 @@ fn open_shell(user: &Machine) -> Terminal {
     shell.wait_for("# ");
     assert_responds(&mut shell);
     shell
+}
+
+/// Returns the command, and the URL at which it serves the pod's page.
+fn forward_port(user: &Machine) -> (Terminal, String) {
+    let port = free_port();
+    let args = ["port-forward", "renewal", &format!("{port}:8080")];
+    let mut forward = Terminal::start(user.command("kubectl").args(args));
+    forward.wait_for("Forwarding from");
+    (forward, format!("http://127.0.0.1:{port}/"))
 }
 
 fn start_web_server_pod(node: &Node) {
@@ -101,13 +109,7 @@ fn streams_last_while_their_session_renews() {
 
     // One user keeps access throughout, and opens every kind of stream.
     let (entitled, mut shell) = with_shell(machine("entitled"));
-    let port = free_port();
-    let mut forward = Terminal::start(entitled.command("kubectl").args([
-        "port-forward",
-        "renewal",
-        &format!("{port}:8080"),
-    ]));
-    forward.wait_for("Forwarding from");
+    let (_forward, forwarded_url) = forward_port(&entitled);
     let mut watch = Terminal::start(entitled.command("kubectl").args(WATCH));
     let mut lent_watch = Terminal::start(
         entitled
@@ -124,9 +126,15 @@ fn streams_last_while_their_session_renews() {
         lent_watch.wait_for(name);
         python.expect_event(name);
         assert_responds(&mut shell);
-        assert!(Http::plain().responds_ok(&format!("http://127.0.0.1:{port}/")));
+        assert!(Http::plain().responds_ok(&forwarded_url));
     };
     assert_streams_work("before-renewals");
+
+    // Another user logs in a second time, to get a new group.
+    let (returning, mut returning_shell) = with_shell(machine("returning"));
+    let (_returning_forward, returning_url) = forward_port(&returning);
+    idp.set_user("returning", &json!({"groups": ["dev", "ops", "on-call"]}));
+    returning.gatepass(&["login"]).expect_ok();
 
     // Each of the other users has a shell that will end for a different reason.
     let (_disabled, mut disabled_shell) = with_shell(machine("disabled"));
@@ -138,7 +146,7 @@ fn streams_last_while_their_session_renews() {
     issuer.forward_only_to(other.port);
     idp.revoke("disabled");
     idp.set_user("demoted", &json!({"groups": ["dev"]}));
-    kill_background_processes(&killer);
+    kill(background_process(&killer));
     let since = unix_time();
 
     assert_eq!(
@@ -157,18 +165,47 @@ fn streams_last_while_their_session_renews() {
 
     other.restart();
 
-    // The background process exits once its user has no more streams.
+    // The background process ends with its kubectl.
     let leaver_process = background_process(&leaver);
     assert_responds(&mut leaver_shell);
     leaver_shell.type_line("exit");
     leaver_shell.finish();
-    within(
-        Duration::from_secs(120),
-        "the process exits within two lifetimes",
-        || !is_running(leaver_process),
-    );
+    until("the process exits", || !is_running(leaver_process));
+
+    // The provider stops for longer than a certificate and its grace period last.
+    idp.set(&json!({"fail": {"*": "reset"}}));
+    let end_of_outage = unix_time() + 100;
+    until("the outage has lasted", || unix_time() > end_of_outage);
+    idp.set(&json!({"fail": {}}));
 
     let audit_log = issuer.dir().join("other.jsonl");
+    let renewals = renewal_count(&audit_log, "returning");
+    until("the second login has renewed after the outage", || {
+        renewal_count(&audit_log, "returning") > renewals
+    });
+    assert_responds(&mut returning_shell);
+    assert!(Http::plain().responds_ok(&returning_url));
+
+    idp.set(&json!({"disabled": ["returning"]}));
+    assert_eq!(
+        close_reason(&issuer, "returning", unix_time()),
+        "not-renewed"
+    );
+    returning_shell.wait_for("Gatepass closed this shell: your session was not renewed in time");
+    until("the port is no longer forwarded", || {
+        !Http::plain().responds_ok(&returning_url)
+    });
+
+    let doctor = returning.gatepass(&["doctor"]).stdout;
+    let who = entitled.gatepass(&["who", "returning"]).expect_ok().stdout;
+    for (output, phrase) in [
+        (&doctor, "your session at the identity provider has ended"),
+        (&doctor, "not renewed in time"),
+        (&who, "not renewed in time"),
+    ] {
+        assert!(output.contains(phrase), "{output}");
+    }
+
     within(
         Duration::from_secs(400),
         "the entitled user has renewed five times at the other replica",

@@ -71,6 +71,23 @@ fn each_user_keeps_their_own_login() {
 }
 
 #[test]
+fn login_clears_the_failure_that_a_program_was_told() {
+    let world = World::new(&DIRS, "told");
+
+    for node in nodes(&world) {
+        node.configure(|config| config["browserWithoutTerminal"] = false.into());
+        node.get_credential_without_terminal(&world.issuer)
+            .expect_refused(&["a login is needed"]);
+
+        node.gatepass(&["login", &world.issuer.url]).expect_ok();
+        node.forget_credential();
+
+        node.get_credential_without_terminal(&world.issuer)
+            .expect_ok();
+    }
+}
+
+#[test]
 fn doctor_leaves_no_key_for_an_image_to_copy() {
     let world = World::new(&DIRS, "image");
 

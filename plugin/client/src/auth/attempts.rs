@@ -6,7 +6,6 @@
 //! repeat a message, wait for the same timeout or open another browser.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 use time::{Duration, OffsetDateTime};
@@ -16,7 +15,7 @@ use crate::keys::sha256_base64url;
 use crate::os::clock::seconds;
 use crate::os::state_file::StateFile;
 use crate::session::Session;
-use crate::store::Entry;
+use crate::store::{Entry, Store};
 
 pub(super) const FILE_NAME: &str = "attempts.json";
 
@@ -90,6 +89,9 @@ struct Attempt {
     /// When such a probe last timed out.
     #[serde(skip_serializing_if = "Option::is_none")]
     probe_timeout: Option<OffsetDateTime>,
+    /// The last pause that applies to all background renewals of the session.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    renewal_pause: Option<Pause>,
     /// What has become of the session's groups, by issuer URL. A login or logout clears it.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     groups: BTreeMap<String, GroupState>,
@@ -114,6 +116,12 @@ struct FailedAttempt {
     was_login: bool,
     message: String,
     hint: Option<String>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Pause {
+    since: OffsetDateTime,
+    length: Duration,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -149,11 +157,12 @@ impl LastLogin {
 }
 
 impl Attempts {
-    /// Uses `attempts.json` in the state directory. `now` is by the local clock.
-    pub fn new(state_dir: &Path, entry: &Entry<'_>, now: OffsetDateTime) -> Self {
+    /// Uses `attempts.json` beside the store's other metadata. `now` is by the local clock.
+    pub fn new(store: &Store, entry: &Entry<'_>, now: OffsetDateTime) -> Self {
+        let dir = store.metadata_dir();
         Self {
-            file: StateFile::new(state_dir.join(FILE_NAME)),
-            key: entry.key(state_dir),
+            file: StateFile::new(dir.join(FILE_NAME)),
+            key: entry.key(&dir),
             now,
         }
     }
@@ -338,6 +347,20 @@ impl Attempts {
         is_recorded && previous != Some(state)
     }
 
+    /// Asks all processes that renew this session's streams to pause.
+    pub(crate) fn pause_renewals(&self, length: Duration) {
+        let since = self.now;
+        self.update(|attempt| attempt.renewal_pause = Some(Pause { since, length }));
+    }
+
+    /// What remains of that pause, for a process that can afford one of at most `max_length`.
+    pub(crate) fn renewal_pause(&self, max_length: Duration) -> Option<Duration> {
+        let Pause { since, length } = self.last().renewal_pause?;
+        let length = length.min(max_length);
+        self.is_within(length, since)
+            .then(|| length - (self.now - since))
+    }
+
     /// Whether this process may ask the cluster if it rejects the credential.
     pub fn claim_probe(&self) -> bool {
         let last_timeout = self.last().probe_timeout;
@@ -428,9 +451,9 @@ mod tests {
     /// number of seconds after [`START`].
     fn temp_attempts() -> (tempfile::TempDir, impl Fn(Entry<'_>, i64) -> Attempts) {
         let dir = tempfile::tempdir().unwrap();
-        let state = dir.path().join("state");
+        let store = Store::files(&dir.path().join("state"));
         (dir, move |entry: Entry<'_>, seconds| {
-            Attempts::new(&state, &entry, START + Duration::seconds(seconds))
+            Attempts::new(&store, &entry, START + Duration::seconds(seconds))
         })
     }
 

@@ -2,6 +2,7 @@
 
 use std::ops::Deref;
 
+use gatepass_http::connector::REQUEST_TIMEOUT;
 use time::{Duration, OffsetDateTime};
 
 use crate::auth::advice;
@@ -23,12 +24,24 @@ use crate::ssh_agent::{SshAgent, extra_timeout};
 use crate::store::lock::{LockError, LockKind, Locks};
 use crate::store::{Entry, MEMORY, Store, StoreError};
 
+/// How long a command waits for the identity provider's response to a refresh.
+pub(crate) const COMMAND_REFRESH_TIMEOUT: Duration =
+    Duration::seconds(REQUEST_TIMEOUT.as_secs().cast_signed());
+
+/// How long the background process may wait for that response. Nobody is waiting for the process,
+/// and a provider that rotates refresh tokens ends the session if the response is lost.
+pub const MAX_REFRESH_TIMEOUT: Duration = Duration::minutes(2);
+
 /// How long to wait for another process's refresh, which takes one request and a few keyring reads.
-const REFRESH_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(45);
+const REFRESH_LOCK_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(45);
+
+/// How long a login or logout waits for another process's refresh. It exceeds
+/// [`MAX_REFRESH_TIMEOUT`].
+pub const SLOW_REFRESH_LOCK_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(150);
 
 /// How long to wait for another process to obtain this cluster's certificate: a refresh and two
 /// issuer requests with retries.
-const ISSUE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(120);
+const ISSUE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(180);
 
 #[derive(Clone, Copy)]
 pub struct AuthContext<'a> {
@@ -44,6 +57,8 @@ pub struct AuthContext<'a> {
     pub route: Option<&'a Route>,
     pub fallback: Fallback,
     pub purpose: Purpose,
+    /// How long to wait for the identity provider's response to a refresh.
+    pub refresh_timeout: Duration,
 }
 
 /// What a credential is obtained for.
@@ -76,7 +91,7 @@ pub fn stored_session(
         return Ok((session, Some(found.backend)));
     }
 
-    let attempts = Attempts::new(&store.metadata_dir(), entry, now);
+    let attempts = Attempts::new(store, entry, now);
     let session = session.filter(|stored| !attempts.is_superseded_by_other_account(stored));
     Ok((session, Some(found.backend)))
 }
@@ -101,6 +116,7 @@ impl<'a> AuthContext<'a> {
             route: None,
             fallback: Fallback::UnlessProxied,
             purpose: Purpose::Command,
+            refresh_timeout: COMMAND_REFRESH_TIMEOUT,
         }
     }
 
@@ -141,7 +157,7 @@ impl<'a> AuthContext<'a> {
     /// The attempts to obtain this cluster's credential.
     pub fn attempts(&self) -> Attempts {
         let entry = self.credential_entry();
-        Attempts::new(&self.store.metadata_dir(), &entry, self.clock.now())
+        Attempts::new(self.store, &entry, self.clock.now())
     }
 
     pub fn trusted_issuers(&self) -> TrustedIssuersFile {
@@ -278,7 +294,7 @@ impl TrustedContext<'_> {
 
     pub fn session_attempts(&self) -> Attempts {
         let entry = self.session_entry();
-        Attempts::new(&self.store.metadata_dir(), &entry, self.clock.now())
+        Attempts::new(self.store, &entry, self.clock.now())
     }
 
     /// Loads the stored session. Returns `None` if there is no usable session, or if another
@@ -291,7 +307,15 @@ impl TrustedContext<'_> {
     pub(crate) async fn lock_session(&self) -> Result<LockGuard, LockError> {
         let entry = self.session_entry();
         self.locks()
-            .acquire(&entry, LockKind::Refresh, REFRESH_TIMEOUT)
+            .acquire(&entry, LockKind::Refresh, REFRESH_LOCK_TIMEOUT)
+            .await
+    }
+
+    /// Like [`Self::lock_session`], but outwaits a background process whose provider is slow.
+    pub(crate) async fn outwait_refresh(&self) -> Result<LockGuard, LockError> {
+        let entry = self.session_entry();
+        self.locks()
+            .acquire(&entry, LockKind::Refresh, SLOW_REFRESH_LOCK_TIMEOUT)
             .await
     }
 

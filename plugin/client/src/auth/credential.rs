@@ -32,8 +32,8 @@ pub struct Credential {
     /// A token that authenticates without the key, if the gateway allows that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bearer_token: Option<Token>,
-    /// The route by which the credential was obtained, if the gateway requires renewals. The
-    /// background process takes the same route.
+    /// The route by which the credential was obtained, if the gateway requires renewals. `login`
+    /// and `logout` reach the gateway by it, without needing its context.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub route: Option<Route>,
     /// The first certificate issued for this key, if `certificate` is a later one.
@@ -321,8 +321,12 @@ impl Credential {
     /// which [`Self::freshness`] starts to return [`Freshness::Expired`], so kubectl never receives
     /// an expiry in the past.
     pub fn expires(&self) -> OffsetDateTime {
-        let expiry = self.not_after.saturating_sub(self.offset);
-        expiry.saturating_sub(MIN_REMAINING / 2)
+        self.local_not_after().saturating_sub(MIN_REMAINING / 2)
+    }
+
+    /// The certificate's expiry, by the local clock.
+    pub(crate) fn local_not_after(&self) -> OffsetDateTime {
+        self.not_after.saturating_sub(self.offset)
     }
 
     fn issuer_time(&self, now: OffsetDateTime) -> OffsetDateTime {

@@ -3,7 +3,7 @@
 //!
 //! These functions fail with [`Error::LoginRequired`] if only a new login can help.
 
-mod id_token;
+pub(super) mod id_token;
 mod locking;
 
 use std::convert::Infallible;
@@ -45,7 +45,7 @@ async fn obtain(
 
     let request =
         async |session: &Session| exchange::request_credential(ctx, &client, session).await;
-    let save = |credential: &Credential| store::keep_credential(ctx, credential);
+    let save = |credential: &Credential| ctx.save_credential(credential);
     tokio::select! {
         biased;
         renewed = request_and_save(ctx, session, started, request, save) => renewed,
@@ -118,7 +118,7 @@ async fn request_and_save<T>(
     }
 }
 
-fn read_session(ctx: &TrustedContext<'_>) -> Result<Session, Error> {
+pub(super) fn read_session(ctx: &TrustedContext<'_>) -> Result<Session, Error> {
     ctx.session()?.ok_or_else(|| no_session(ctx))
 }
 

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use serde_json::Value;
 
 use crate::auth::attempts;
-use crate::auth::renewal_process::roster;
+use crate::auth::renewal_process;
 use crate::os::paths::Paths;
 use crate::os::state_file::StateFile;
 use crate::store::{Store, StoreError, is_credential_from};
@@ -21,7 +21,7 @@ pub fn discard_credentials(issuer: &str, store: &Store, paths: &Paths) -> Result
     for path in [
         paths.state_dir().join(attempts::FILE_NAME),
         metadata_dir.join(attempts::FILE_NAME),
-        metadata_dir.join(roster::FILE_NAME),
+        metadata_dir.join(renewal_process::FILE_NAME),
     ] {
         // The records give no access, so this does not fail the command.
         if let Err(error) = remove_records(issuer, path) {

@@ -33,7 +33,8 @@ pub use workload::{WorkloadError, credential as workload_credential};
 use crate::auth::attempts::Stage;
 use crate::auth::context::{AuthContext, TrustedContext};
 use crate::auth::credential::Credential;
-use crate::auth::{exchange, renewal_process, store};
+use crate::auth::exchange;
+use crate::auth::handover::{self, LiveSessions};
 use crate::config::ca_expiry;
 use crate::config::settings::Settings;
 use crate::config::trusted_issuers::TrustedIssuer;
@@ -209,7 +210,7 @@ impl LoggedIn<'_> {
             Err(error) => Err(error.into()),
         };
         if let Ok(credential) = &issued {
-            store::keep_credential(&login.ctx, credential);
+            login.ctx.save_credential(credential);
         }
 
         login.finish(issued).await
@@ -243,12 +244,12 @@ pub async fn log_in<'a>(
     // does not prompt the user again.
     let refreshed = trust::refresh_pins(ctx, args).await;
     let (ctx, idp, flow) = refreshed.inspect_err(|error| ctx.attempts().record_failure(error))?;
-    renewal_process::warn_before_login(&ctx).await;
 
     let stage = Cell::new(Stage::BeforePrompt);
     let pending = PendingLogin::new(&ctx);
     let authenticated = async {
         let provider = discover(&ctx).await?;
+        let live = LiveSessions::find(&ctx).await;
         let commitment = commit_to_key(&ctx).await?;
 
         let input = FlowInput {
@@ -262,16 +263,16 @@ pub async fn log_in<'a>(
             pending: Some(&pending),
         };
         let (tokens, browser) = input.tokens(flow).await?;
-        Ok((commitment, tokens, browser))
+        Ok((commitment, tokens, browser, live))
     }
     .await;
 
     pending.clear();
-    let (commitment, tokens, browser) = authenticated
+    let (commitment, tokens, browser, live) = authenticated
         .inspect_err(|error| ctx.session_attempts().record_failure_at(stage.get(), error))?;
 
     let account = tokens.id_token.display_name.clone();
-    match start_session(&ctx, &commitment, tokens, trigger).await {
+    match start_session(&ctx, &commitment, tokens, trigger, &live).await {
         Ok((session, credential_lock)) => Ok(LoggedIn::Session(Box::new(Login {
             ctx,
             session,
@@ -412,6 +413,7 @@ async fn start_session(
     commitment: &Commitment,
     tokens: Tokens,
     trigger: Trigger<'_>,
+    live: &LiveSessions,
 ) -> Result<(Session, LockGuard), Error> {
     let timeout = ctx.settings.login_timeout();
     let login_time = commitment.login_time();
@@ -443,8 +445,9 @@ async fn start_session(
         });
     }
 
+    handover::warn_of_other_account(ctx, &session).await;
     let credential_lock = ctx.lock_credential().await?;
-    replace_session(ctx, &mut session).await?;
+    replace_session(ctx, &mut session, live).await?;
 
     if let Some(other_profile) = profile_of_same_account(ctx, &session) {
         ctx.say(&format!(

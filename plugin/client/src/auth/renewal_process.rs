@@ -1,37 +1,109 @@
-//! The newest renewal process tries first, and an older one renews if it fails or exits. A command
-//! starts one with each new credential, and with a cached credential only if none works.
-//!
-//! There are several because each has the environment of the command that started it, which may
-//! name yesterday's proxy or end with a container. The [`roster`] orders and limits them, and the
+//! Starts the background process that keeps a program's streams open, and reads its reports. The
 //! process itself is the plugin's `renew-streams` command.
+//!
+//! A process serves one session of one *owner*: either a single program, with which it ends, or all
+//! programs with the same environment. It has that environment and takes that route, so a stream
+//! never depends on another command's proxy, tunnel or container.
+//!
+//! A process that is killed is not replaced until its owner asks for a credential again.
 
-pub mod roster;
-pub mod turn;
+mod owner;
+mod registry;
 
-use std::time::Duration;
-
-use futures_util::{StreamExt as _, stream};
-use roster::Roster;
+use data_encoding::BASE64URL_NOPAD;
+pub(crate) use registry::FILE_NAME;
+pub use registry::{Claim, Registry};
 use serde::{Deserialize, Serialize};
-use tokio::time::timeout;
+use time::OffsetDateTime;
 
-use crate::auth::cache::Cached;
-use crate::auth::context::{AuthContext, Purpose, TrustedContext};
-use crate::auth::credential::Credential;
-use crate::auth::streams::{Lease, Progress, needs_user};
-use crate::config::settings::IssuerUrl;
-use crate::config::trusted_issuers::TrustedIssuer;
-use crate::http::MAX_CONCURRENCY;
+use crate::auth::context::AuthContext;
+use crate::auth::credential::{Credential, Freshness, Origin};
+use crate::auth::streams::Progress;
+use crate::config::settings::Environment;
+use crate::os::clock::seconds;
 use crate::os::platform::spawn_detached;
+use crate::os::process::Process;
 use crate::store::{Entry, Store};
-use crate::text::escape::Escaped;
 
-/// How long a login waits for an issuer to report open requests.
-const WARNING_TIMEOUT: Duration = Duration::from_secs(3);
+/// What a process is started for. This is on its command line, so it must contain no secret.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Job {
+    /// Identifies the owner and the session. At most one process runs for each key.
+    pub key: u64,
+    /// The ID of the program with which the process ends.
+    pub caller: Option<u32>,
+    /// Whether the owner's server and proxy lead to the issuer. The proxy's URL may contain a
+    /// password, so the process reads both from the `KUBERNETES_EXEC_INFO` that it inherits.
+    pub has_route: bool,
+    /// The [fingerprint](crate::session::Session::fingerprint) of the owner's login.
+    pub login: String,
+    /// That login's session ID at this issuer.
+    pub session: String,
+    /// The credential that the owner has received.
+    pub credential_id: String,
+    /// The expiry of that credential, by the local clock.
+    #[serde(with = "seconds")]
+    pub expires: OffsetDateTime,
+}
 
-/// The latest state of one background process. It contains no secrets.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+impl Job {
+    /// `None` if no process on this machine has to renew the credential.
+    pub fn new(
+        ctx: &AuthContext<'_>,
+        env: &Environment,
+        credential: &Credential,
+        caller: Option<&Process>,
+    ) -> Option<Self> {
+        let Origin::Login(login) = credential.origin() else {
+            return None;
+        };
+
+        credential.requires_renewal().then(|| Self {
+            key: owner::key(&credential.session, caller, ctx.route, env),
+            caller: caller.map(|caller| caller.pid),
+            has_route: ctx.route.is_some(),
+            login: login.to_owned(),
+            session: credential.session.clone(),
+            credential_id: credential.credential_id.clone(),
+            expires: credential.local_not_after(),
+        })
+    }
+
+    /// Starts a process for this job, unless one is running.
+    pub fn start(&self, ctx: &AuthContext<'_>) {
+        if Registry::new(ctx.store, ctx.credential_entry()).is_running(self.key) {
+            return;
+        }
+
+        let arguments = [
+            "renew-streams".into(),
+            format!("--issuer={}", ctx.issuer.as_str()),
+            format!("--profile={}", ctx.settings.profile),
+            format!("--job={}", self.encode()),
+        ];
+        if let Err(error) = spawn_detached(&arguments) {
+            ctx.say(&format!(
+                "cannot start the background process that renews your session, so shells and \
+                 watches will be closed after a few minutes: {error}"
+            ));
+        }
+    }
+
+    /// The result needs no quoting on a command line, whatever session ID the issuer has chosen.
+    fn encode(&self) -> String {
+        BASE64URL_NOPAD.encode(&serde_json::to_vec(self).expect("a job is plain JSON"))
+    }
+
+    /// Parses the value of `--job`.
+    pub fn decode(argument: &str) -> Result<Self, &'static str> {
+        let json = BASE64URL_NOPAD.decode(argument.as_bytes()).ok();
+        let job = json.and_then(|json| serde_json::from_slice(&json).ok());
+        job.ok_or("only get-credential can start this command")
+    }
+}
+
+/// The latest state of one process. It contains no secrets.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Record {
     /// `None` if the process has exited.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -40,127 +112,55 @@ pub struct Record {
     pub progress: Progress,
 }
 
-/// The state of the process that tries first. `None` if none has run, or none is needed any more.
-pub fn state(store: &Store, entry: &Entry<'_>) -> Option<Record> {
-    let roster = Roster::new(store, *entry);
-    let exited = || {
-        let failure = roster.newest()?.progress.failure;
-        Some(Record {
-            pid: None,
-            progress: Progress {
-                open_requests: 0,
-                failure,
-            },
-        })
-    };
-    let record = roster.first().or_else(exited)?;
-
-    let credential = store
-        .load(entry)
-        .ok()
-        .flatten()
-        .and_then(|bytes| Credential::read(&bytes));
-    if credential.is_some_and(|credential| !credential.requires_renewal()) {
+/// The state of the process that says most about this credential's streams: a running one, or else
+/// one that has ended with a failure to renew the stored credential.
+pub fn state(store: &Store, entry: &Entry<'_>, now: OffsetDateTime) -> Option<Record> {
+    let (running, exited) = Registry::new(store, *entry).reports();
+    if running.is_empty() && exited.is_empty() {
         return None;
     }
-    Some(record)
-}
 
-/// Starts a renewal process, unless this is one.
-pub fn start(ctx: &AuthContext<'_>) {
-    let arguments = [
-        "renew-streams".into(),
-        format!("--issuer={}", ctx.issuer.as_str()),
-        format!("--profile={}", ctx.settings.profile),
-    ];
-    if ctx.purpose != Purpose::Background
-        && let Err(error) = spawn_detached(&arguments)
+    let stored = store.load(entry).ok().flatten();
+    let stored = stored.and_then(|bytes| Credential::read(&bytes));
+    if stored
+        .as_ref()
+        .is_some_and(|stored| !stored.requires_renewal())
     {
-        ctx.say(&format!(
-            "cannot start the background process that renews your session, so shells and watches \
-             will be closed after a few minutes: {error}"
-        ));
+        return None;
     }
-}
 
-/// Starts a renewal process if a cached credential needs one and none works, as after a reboot.
-pub fn restart_if_needed(ctx: &AuthContext<'_>, cached: &Cached) {
-    if lacks_process(ctx, cached) {
-        start(ctx);
+    // One process that works keeps all streams of its session open. If none has renewed in time,
+    // those that have not failed are only waiting for their turn.
+    let is_overdue = stored
+        .as_ref()
+        .is_some_and(|stored| stored.freshness(now) != Freshness::Fresh);
+    let most_telling = running.into_iter().max_by_key(|report| {
+        let progress = &report.progress;
+        (
+            progress.failure.is_some() == is_overdue,
+            progress.open_requests,
+        )
+    });
+    if let Some(report) = most_telling {
+        return Some(Record {
+            pid: Some(report.pid),
+            progress: report.progress,
+        });
     }
-}
 
-fn lacks_process(ctx: &AuthContext<'_>, cached: &Cached) -> bool {
-    let (Cached::Fresh(credential) | Cached::RenewalDue(credential)) = cached else {
-        return false;
-    };
-
-    let needs_process = credential.requires_renewal() && !credential.is_forwarded();
-    needs_process && !Roster::new(ctx.store, ctx.credential_entry()).any_works()
-}
-
-/// Warns that a login replaces a session that has open requests. They are not handed over to the
-/// new session, because that would also keep a thief's requests open.
-pub(crate) async fn warn_before_login(ctx: &TrustedContext<'_>) {
-    let issuers = ctx.issuers_sharing_session().unwrap_or_default();
-    let count_open = async |trusted: &TrustedIssuer| {
-        let issuer = &IssuerUrl::parse(&trusted.url).ok()?;
-        let ctx = AuthContext { issuer, ..**ctx };
-        let record =
-            state(ctx.store, &ctx.credential_entry()).filter(|record| record.pid.is_some())?;
-        // Ask the gateway, because the record does not include the requests of the last minute.
-        let lease = Lease::from_credential(&ctx.credential()?, ctx.clock.now())?;
-        let count = match timeout(WARNING_TIMEOUT, lease.present(&ctx)).await {
-            Ok(Ok(response)) => response.open_requests,
-            Ok(Err(error)) if needs_user(&error) => 0,
-            _ => record.progress.open_requests,
-        };
-        (count > 0).then(|| format!("{count} in cluster {}", Escaped(&trusted.cluster_name)))
-    };
-
-    let counts = stream::iter(&issuers)
-        .map(count_open)
-        .buffered(MAX_CONCURRENCY);
-    let counts: Vec<_> = counts
-        .collect::<Vec<_>>()
-        .await
+    let stored_id = stored?.credential_id;
+    let failure = exited
         .into_iter()
-        .flatten()
-        .collect();
-
-    if !counts.is_empty() {
-        ctx.say(&format!(
-            "this login replaces your session, so its open shells, port forwards and watches will \
-             be closed within minutes: {}\n  next: to keep them, press Ctrl-C instead of logging \
-             in",
-            counts.join(", ")
-        ));
-    }
+        .filter(|report| report.credential_id == stored_id)
+        .find_map(|report| report.progress.failure)?;
+    Some(Record {
+        pid: None,
+        progress: Progress {
+            open_requests: Some(0),
+            failure: Some(failure),
+        },
+    })
 }
 
 #[cfg(test)]
-mod tests {
-    use gatepass_api::gateway::{Authentication, BearerTokens};
-
-    use super::*;
-    use crate::testing::fake_home::{FakeHome, UNREACHABLE_URL, fresh_credential};
-
-    #[test]
-    fn restarts_only_if_required_and_no_process_works() {
-        let home = FakeHome::new(UNREACHABLE_URL, false);
-        let ctx = home.context();
-        let restarts = |requires_renewal| {
-            let mut gateway = Authentication::new(true, BearerTokens::Always);
-            gateway.requires_renewal = requires_renewal;
-            let mut credential = fresh_credential("alice");
-            credential.gateway = Some(gateway);
-            lacks_process(&ctx, &Cached::Fresh(credential))
-        };
-
-        assert!(restarts(true));
-        assert!(!restarts(false));
-
-        let _process = Roster::new(ctx.store, ctx.credential_entry()).join(None);
-        assert!(!restarts(true));
-    }
-}
+mod tests;

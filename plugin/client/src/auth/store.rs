@@ -1,8 +1,6 @@
-//! Stores a new credential in the keyring.
+//! Stores a new credential in the keyring, unless its session has ended meanwhile.
 
-use crate::auth::context::{AuthContext, TrustedContext};
-use crate::auth::credential::Credential;
-use crate::auth::renewal_process;
+use crate::auth::context::TrustedContext;
 use crate::error::Error;
 use crate::session::Session;
 
@@ -12,14 +10,6 @@ pub(crate) enum Stored {
     /// A login replaced the session during the request, perhaps with another account. Nothing was
     /// stored.
     SessionReplaced(Box<Session>),
-}
-
-/// Stores the credential, and starts the background process if the gateway requires renewals.
-pub fn keep_credential(ctx: &AuthContext<'_>, credential: &Credential) {
-    ctx.save_credential(credential);
-    if credential.requires_renewal() {
-        renewal_process::start(ctx);
-    }
 }
 
 /// Calls `save` unless the session was logged out or replaced during the request to the issuer.

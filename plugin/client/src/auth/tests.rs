@@ -1,6 +1,7 @@
 //! Whole logins and renewals, against a [`FakeCluster`].
 
 mod attempts;
+mod handover;
 mod login;
 mod renewal;
 mod trust;

@@ -1,5 +1,7 @@
 //! Exchanges a refresh token for new tokens (RFC 6749 section 6).
 
+use std::time::Duration;
+
 use gatepass_api::Token;
 use oauth2::{RefreshToken, Scope, TokenUrl};
 
@@ -20,11 +22,13 @@ pub async fn refresh(
     refresh_token: &Token,
     scopes: &[String],
     nonce: &str,
+    timeout: Duration,
 ) -> Result<CheckedTokens, OidcError> {
     let endpoint = TokenUrl::new(token_endpoint.to_owned());
     let endpoint = endpoint.map_err(|error| OidcError::new(idp, ErrorKind::Metadata, error))?;
     let client = oauth_client(idp).set_token_uri(endpoint);
-    let http = http::client(trust).map_err(|error| unreachable_error(idp, &error))?;
+    let http = http::client_with_timeout(trust, timeout);
+    let http = http.map_err(|error| unreachable_error(idp, &error))?;
     let transport = Transport::new(idp, &http, TOKEN_ENDPOINT);
 
     let refresh_token = RefreshToken::new(refresh_token.expose().to_owned());

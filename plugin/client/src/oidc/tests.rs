@@ -350,7 +350,8 @@ async fn refresh_at(server: &FakeServer, secret: Option<&str>) -> Result<(), Oid
         proxy_ca: None,
     };
 
-    refresh(&idp, trust, &server.url, &Token::new("r".into()), &[], "n").await?;
+    let (token, timeout) = (Token::new("r".into()), std::time::Duration::from_mins(3));
+    refresh(&idp, trust, &server.url, &token, &[], "n", timeout).await?;
     Ok(())
 }
 

@@ -5,6 +5,8 @@ use std::fmt::Display;
 
 use gatepass_http::oauth::send_with_secret;
 use oauth2::{ErrorResponseType, RequestTokenError, StandardErrorResponse};
+use reqwest::header::{HeaderMap, RETRY_AFTER};
+use time::Duration;
 use url::Url;
 
 use super::{ErrorKind, OauthError, OidcError};
@@ -23,6 +25,7 @@ pub(super) struct Transport<'a> {
     origin: RefCell<String>,
     /// 0 until there has been a response.
     pub(super) status: Cell<u16>,
+    retry_after: Cell<Duration>,
 }
 
 impl<'a> Transport<'a> {
@@ -33,6 +36,7 @@ impl<'a> Transport<'a> {
             endpoint,
             origin: RefCell::default(),
             status: Cell::default(),
+            retry_after: Cell::default(),
         }
     }
 
@@ -49,6 +53,7 @@ impl<'a> Transport<'a> {
         let response = send_with_secret(request, &self.idp.client_id, secret, send).await?;
 
         self.status.set(response.status().as_u16());
+        self.retry_after.set(retry_after(response.headers()));
         Ok(response)
     }
 
@@ -73,17 +78,31 @@ impl<'a> Transport<'a> {
                 OidcError::refused(self.idp, &OauthError { code, description })
             }
             // The body may hold tokens, so the message shows none of it.
-            _ => self.outage(format!(
-                "returned {status} without a valid {} response from {}",
-                self.endpoint,
-                self.origin.borrow()
-            )),
+            _ => OidcError {
+                retry_after: Some(self.retry_after.get()),
+                ..self.outage(format!(
+                    "returned {status} without a valid {} response from {}",
+                    self.endpoint,
+                    self.origin.borrow()
+                ))
+            },
         }
     }
 
     pub(super) fn outage(&self, problem: String) -> OidcError {
         OidcError::new(self.idp, ErrorKind::Outage, problem)
     }
+}
+
+/// The pause that a response asks for. A date counts as the longest pause, because callers limit it
+/// to a minute anyway.
+fn retry_after(headers: &HeaderMap) -> Duration {
+    let Some(value) = headers.get(RETRY_AFTER) else {
+        return Duration::ZERO;
+    };
+
+    let seconds = value.to_str().ok().and_then(|text| text.parse().ok());
+    Duration::seconds(seconds.unwrap_or(u32::MAX).into())
 }
 
 /// Whether the provider itself rejected the request. That is the case only for an OAuth error
@@ -118,4 +137,21 @@ fn describe(error: &HttpError) -> String {
         problem.push_str(", which a slow DNS server can also cause");
     }
     problem
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reads_retry_after_in_seconds_or_as_a_date() {
+        let pause = |value: &str| {
+            let headers = [(RETRY_AFTER, value.parse().unwrap())];
+            retry_after(&headers.into_iter().collect())
+        };
+
+        assert_eq!(retry_after(&HeaderMap::new()), Duration::ZERO);
+        assert_eq!(pause("25"), Duration::seconds(25));
+        assert!(pause("Fri, 08 Jan 2027 16:00:00 GMT") > Duration::HOUR);
+    }
 }

@@ -1,4 +1,4 @@
-//! The store of macOS, for tests on any system.
+//! The stores of macOS and of a Linux desktop, for tests on any system.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -24,6 +24,14 @@ impl Store {
             cached_key: CachedKey::default(),
         };
         Self::with_backends(state_dir, Some(Arc::new(encrypted)), Vec::new())
+    }
+
+    /// A Linux desktop's store as a program sees it with the session bus, and without it. Files
+    /// stand in for both keyrings.
+    pub fn with_and_without_desktop(state_dir: &Path) -> (Self, Self) {
+        let keyring = |name| Arc::new(Files::new(state_dir.join(name))) as Arc<dyn Backend>;
+        let store = |desktop| Self::with_backends(state_dir, desktop, vec![keyring("kernel")]);
+        (store(Some(keyring("desktop"))), store(None))
     }
 }
 

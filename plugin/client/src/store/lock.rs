@@ -4,14 +4,14 @@
 //! A process that needs several locks takes them in this order: `login`, `issue`, `refresh`.
 //!
 //! Each lock is held on an empty file. The kernel releases it when the process exits, even after a
-//! crash. The files are never deleted, because a process waiting on a deleted file and a process
-//! that recreates it would both hold the lock.
+//! crash. Only the files of renewal processes are ever deleted, because a process waiting on a
+//! deleted file and a process that recreates it would both hold the lock.
 //!
 //! If the home directory is read-only or on a network drive without locking, lock files in memory
 //! are used instead. If those are unavailable too, processes continue without locks and may prompt
 //! twice.
 
-use std::fs::{File, TryLockError};
+use std::fs::{self, File, TryLockError};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{io, thread};
@@ -20,7 +20,7 @@ use gatepass_terminal::wait::wait_for;
 use tokio::sync::oneshot;
 
 use crate::keys::sha256_hex;
-use crate::os::files::{LockGuard, lock, open_lock};
+use crate::os::files::{LockGuard, lock, lock_with_timeout, open_lock};
 use crate::os::memory_dir::fallback_for;
 use crate::os::paths::create_private_dir;
 use crate::store::Entry;
@@ -38,8 +38,8 @@ pub enum LockKind {
     Login,
     /// Asking the SSH agent for a signature. No other lock is taken while this one is held.
     Sign,
-    /// Being one of the processes that renew a credential. Taken before any other lock.
-    Slot(u8),
+    /// Being the renewal process with this key. Taken before any other lock.
+    Renewal(u64),
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -76,6 +76,32 @@ impl Locks {
         match self.try_acquire_or_open(entry, kind, File::try_lock_shared) {
             Ok(LockGuard(None)) => None,
             attempt => Some(attempt.is_err()),
+        }
+    }
+
+    /// Like [`Self::try_acquire`], but does not mistake a process that is calling [`Self::is_held`]
+    /// for a holder.
+    pub(crate) fn acquire_unless_held(
+        &self,
+        entry: &Entry<'_>,
+        kind: LockKind,
+    ) -> Option<LockGuard> {
+        const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+
+        match self.try_acquire_or_open(entry, kind, File::try_lock) {
+            Ok(guard) => Some(guard),
+            Err(_) if self.is_held(entry, kind) == Some(true) => None,
+            Err((path, _)) => lock_with_timeout(&path, PROBE_TIMEOUT).ok(),
+        }
+    }
+
+    /// Deletes the file of a free lock. The caller must make sure that no process is taking it.
+    pub(crate) fn remove(&self, entry: &Entry<'_>, kind: LockKind) {
+        let name = self.file_name(entry, kind);
+        let dirs = [Some(self.dir.clone()), fallback_for(&self.dir, false)];
+        for dir in dirs.into_iter().flatten() {
+            // A file that stays is only clutter.
+            let _ = fs::remove_file(dir.join(&name));
         }
     }
 
@@ -131,19 +157,10 @@ impl Locks {
         kind: LockKind,
         try_lock: fn(&File) -> Result<(), TryLockError>,
     ) -> Result<LockGuard, (PathBuf, File)> {
-        let kind = match kind {
-            LockKind::Refresh => "refresh",
-            LockKind::Issue => "issue",
-            LockKind::Login => "login",
-            LockKind::Sign => "sign",
-            LockKind::Slot(slot) => &format!("slot{slot}"),
-        };
-        // Hash the entry name, because it contains URLs and can exceed the file name limit.
-        let name = sha256_hex(entry.key(&self.dir).as_bytes());
-
+        let name = self.file_name(entry, kind);
         let try_lock_in = |dir: &Path| {
             create_private_dir(dir).map_err(io::Error::other)?;
-            let path = dir.join(format!("{name}.{kind}"));
+            let path = dir.join(&name);
             let file = open_lock(&path)?;
             match try_lock(&file) {
                 Ok(()) => Ok(Ok(LockGuard(Some(file)))),
@@ -158,6 +175,20 @@ impl Locks {
             tracing::info!(%error, "file locking is unavailable; continuing without a lock");
             Ok(LockGuard(None))
         })
+    }
+
+    fn file_name(&self, entry: &Entry<'_>, kind: LockKind) -> String {
+        let kind = match kind {
+            LockKind::Refresh => "refresh",
+            LockKind::Issue => "issue",
+            LockKind::Login => "login",
+            LockKind::Sign => "sign",
+            LockKind::Renewal(key) => &format!("renewal-{key:016x}"),
+        };
+
+        // Hash the entry name, because it contains URLs and can exceed the file name limit.
+        let name = sha256_hex(entry.key(&self.dir).as_bytes());
+        format!("{name}.{kind}")
     }
 }
 

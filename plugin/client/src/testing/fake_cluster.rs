@@ -37,6 +37,8 @@ pub(crate) struct FakeCluster {
 pub(crate) struct State {
     /// The account that the next ID token and certificate are for.
     pub(crate) account: &'static str,
+    /// The account that replaces `account` when the next login begins.
+    pub(crate) next_account: Option<&'static str>,
     pub(crate) nonce: Option<String>,
     /// The age of new ID tokens, in seconds.
     pub(crate) token_age: i64,
@@ -165,6 +167,7 @@ impl State {
     fn device_code(&mut self, body: &[u8]) -> Value {
         let mut form: HashMap<_, _> = form_urlencoded::parse(body).into_owned().collect();
         self.nonce = form.remove("nonce");
+        self.account = self.next_account.take().unwrap_or(self.account);
         json!({
             "device_code": "d",
             "user_code": "u",

@@ -1,7 +1,6 @@
 //! Checks the background process that keeps shells open at gateways that require renewals.
 
 use gatepass_client::auth::advice;
-use gatepass_client::auth::credential::{Credential, Freshness};
 use gatepass_client::auth::renewal_process::{self, Record};
 use gatepass_client::config::trusted_issuers::TrustedIssuer;
 use gatepass_client::session::Session;
@@ -42,39 +41,34 @@ fn check_process(
 ) -> Option<CheckResult> {
     let url = &trusted.url;
     let entry = trusted.credential_entry(profile);
-    let Record { pid, progress } = renewal_process::state(store, &entry)?;
+    let Record { pid, progress } = renewal_process::state(store, &entry, now)?;
 
-    if let Some(failure) = progress.failure {
+    let Some(failure) = progress.failure else {
+        let message = format!("process {} keeps shells and watches at {url} open", pid?);
+        return session
+            .can_refresh()
+            .then(|| CheckResult::ok(CHECK, message));
+    };
+
+    // The error's own hint is to log in again, which would end the streams during an outage.
+    if failure.is_outage && pid.is_some() {
         let message = format!(
-            "shells and watches at {url} cannot be kept open: {}",
+            "shells and watches at {url} cannot be renewed now: {}. The gateway keeps them open \
+             while it sees the same outage, and otherwise closes them within minutes",
             failure.message
         );
-        return Some(CheckResult::new(
-            CHECK,
-            CheckStatus::Warning,
-            message,
-            failure.hint,
-        ));
+        let hint = "wait for the outage to end. If it lasts, tell your platform team";
+        return Some(CheckResult::warning(CHECK, message, hint));
     }
 
-    if !session.can_refresh() {
-        return None;
-    }
-    if let Some(pid) = pid {
-        return Some(CheckResult::ok(
-            CHECK,
-            format!("process {pid} keeps shells and watches at {url} open"),
-        ));
-    }
-
-    let credential = Credential::read(&store.load(&entry).ok()??)?;
-    if !credential.requires_renewal() || credential.freshness(now) == Freshness::Expired {
-        return None;
-    }
-
-    Some(CheckResult::warning(
+    let message = format!(
+        "shells and watches at {url} cannot be kept open: {}",
+        failure.message
+    );
+    Some(CheckResult::new(
         CHECK,
-        format!("the process that keeps shells and watches at {url} open is not running"),
-        "run any kubectl command in that cluster, which starts it",
+        CheckStatus::Warning,
+        message,
+        failure.hint,
     ))
 }

@@ -211,7 +211,7 @@ fn revokes_replaced_sessions_where_used() {
     let mut home = Home::new();
     let now = SystemClock.now();
     let replaced_session =
-        |token| test_session("s", now, token).into_replaced(vec!["id-of-used".into()]);
+        |token| test_session("s", now, token).into_replaced(vec!["id-of-used".into()], true);
     home.session.replaced = [replaced_session("first"), replaced_session("second")].concat();
     home.machine
         .store
@@ -261,6 +261,25 @@ async fn abandoned_login_does_not_block_logout() {
         "{}",
         ui.output()
     );
+}
+
+#[test]
+fn revokes_at_the_issuer_while_a_slow_refresh_holds_the_lock() {
+    let home = Home::new();
+    let issuer = fake_server(vec![(204, Value::Null); 2]);
+    let fingerprint = Some(home.session.fingerprint());
+    home.trust("prod", &issuer.url, Some(&issuer.ca), fingerprint);
+    let locks = Locks::new(home.machine.store.metadata_dir().join("locks"));
+    let slow_refresh = locks.try_acquire(&home.entry(), LockKind::Refresh);
+
+    let (result, output) = home.logout_during(async {
+        let revocation = tokio::task::spawn_blocking(move || (issuer.next(), issuer));
+        let (_request, _issuer) = revocation.await.unwrap();
+        drop(slow_refresh);
+    });
+
+    result.unwrap();
+    assert!(output.contains("prod"), "{output}");
 }
 
 #[test]

@@ -258,12 +258,12 @@ fn describe_session(session: &SessionRow) -> String {
 }
 
 fn describe_renewal(renewal_process::Record { pid, progress }: &renewal_process::Record) -> String {
-    let mut renewal = match pid {
-        Some(pid) => format!(
-            "in the background (process {pid}), open requests: {}",
-            progress.open_requests
-        ),
-        None => "stopped".to_owned(),
+    let mut renewal = match (pid, progress.open_requests) {
+        (Some(pid), Some(count)) => {
+            format!("in the background (process {pid}), open requests: {count}")
+        }
+        (Some(pid), None) => format!("in the background (process {pid})"),
+        (None, _) => "stopped".to_owned(),
     };
 
     if let Some(failure) = &progress.failure {

@@ -8,6 +8,7 @@ use crate::auth::attempts::Attempts;
 use crate::auth::context::{Purpose, TrustedContext};
 use crate::error::Error;
 use crate::oidc::{self, CheckedTokens, ErrorKind};
+use crate::os::files::LockGuard;
 use crate::session::{CannotRefresh, Session};
 
 /// Refreshes the session under its lock.
@@ -16,7 +17,7 @@ pub(super) async fn refresh(
     session: &mut Session,
     started: OffsetDateTime,
 ) -> Result<(), Error> {
-    let _lock = ctx.lock_session().await?;
+    let lock = ctx.lock_session().await?;
 
     // Another process may have refreshed the session meanwhile, for this cluster or another.
     let Some(stored) = ctx.session()? else {
@@ -29,11 +30,41 @@ pub(super) async fn refresh(
         return Ok(());
     }
 
+    let could_refresh = session.cannot_refresh.is_none();
+    if could_refresh && let Some(error) = ctx.session_attempts().failure_since(started) {
+        return Err(error);
+    }
+
+    let is_first_refresh = !session.was_refreshed();
+    let refreshed = refresh_locked(ctx, session, &lock).await;
+
+    if is_first_refresh && matches!(refreshed, Ok(Refreshed { is_saved: true })) {
+        forget_login_pages(ctx);
+    }
+    if could_refresh && session.cannot_refresh == Some(CannotRefresh::NoIdToken) {
+        ctx.advise(session);
+    }
+    if let Err(error @ Error::Oidc(_)) = &refreshed
+        && ctx.purpose != Purpose::Background
+    {
+        ctx.session_attempts().record_failure(error);
+    }
+    refreshed.map(drop)
+}
+
+/// The identity provider has returned a valid ID token.
+pub(crate) struct Refreshed {
+    is_saved: bool,
+}
+
+/// Refreshes and stores a session that was read under its lock.
+pub(crate) async fn refresh_locked(
+    ctx: &TrustedContext<'_>,
+    session: &mut Session,
+    _lock: &LockGuard,
+) -> Result<Refreshed, Error> {
     if let Some(reason) = &session.cannot_refresh {
         return Err(login_needed(ctx, session, reason.to_string()));
-    }
-    if let Some(error) = ctx.session_attempts().failure_since(started) {
-        return Err(error);
     }
     let Some(refresh_token) = session.refresh_token.clone() else {
         let reason = "the identity provider returned no refresh token";
@@ -46,23 +77,25 @@ pub(super) async fn refresh(
     let nonce = session.nonce()?;
     let endpoint = &session.token_endpoint;
     let scopes = &session.scopes;
-    let response = oidc::refresh(idp, trust, endpoint, &refresh_token, scopes, &nonce).await;
+    let timeout = ctx.refresh_timeout.unsigned_abs();
+    let response = oidc::refresh(
+        idp,
+        trust,
+        endpoint,
+        &refresh_token,
+        scopes,
+        &nonce,
+        timeout,
+    );
 
-    let is_first_refresh = !session.was_refreshed();
-    let failure = match response {
-        Ok(refreshed) => apply_response(ctx, session, refreshed),
+    let failure = match response.await {
+        Ok(refreshed) => apply_response(session, refreshed),
         Err(error) if error.kind == ErrorKind::Refused => {
             // Never resend a rejected refresh token: some providers treat that as theft.
             session.cannot_refresh = Some(CannotRefresh::refused(&error.problem));
             session.refusal().map(str::to_owned)
         }
-        Err(error) => {
-            let error = error.into();
-            if ctx.purpose != Purpose::Background {
-                ctx.session_attempts().record_failure(&error);
-            }
-            return Err(error);
-        }
+        Err(error) => return Err(error.into()),
     };
 
     // Store a rotated refresh token even if the ID token is invalid, because the session cannot be
@@ -75,23 +108,18 @@ pub(super) async fn refresh(
         tracing::warn!("failed to delete a used refresh token from the keyring");
     }
 
-    if is_first_refresh && is_saved && session.was_refreshed() {
-        forget_login_pages(ctx);
-    }
-
     match failure {
         Some(reason) => Err(login_needed(ctx, session, reason)),
-        None => Ok(()),
+        None => Ok(Refreshed { is_saved }),
     }
 }
 
 /// A login whose session can be refreshed is not part of a loop, so its page no longer counts
 /// towards the limit on browser tabs. Any cluster that shares the session may have opened it.
 fn forget_login_pages(ctx: &TrustedContext<'_>) {
-    let dir = ctx.store.metadata_dir();
     for issuer in ctx.issuers_sharing_session().unwrap_or_default() {
         let entry = issuer.credential_entry(&ctx.settings.profile);
-        let attempts = Attempts::new(&dir, &entry, ctx.clock.now());
+        let attempts = Attempts::new(ctx.store, &entry, ctx.clock.now());
         if attempts.opened_browser_recently() {
             attempts.forget_browser_opened();
         }
@@ -100,11 +128,7 @@ fn forget_login_pages(ctx: &TrustedContext<'_>) {
 
 /// Applies the refreshed tokens to the session. Returns the reason if the response has no usable ID
 /// token.
-fn apply_response(
-    ctx: &TrustedContext<'_>,
-    session: &mut Session,
-    refreshed: CheckedTokens,
-) -> Option<String> {
+fn apply_response(session: &mut Session, refreshed: CheckedTokens) -> Option<String> {
     let id_token = match refreshed.id_token {
         // OpenID Connect Core section 12.2 requires the same subject.
         Some(Ok(id_token)) if id_token.subject != session.subject => {
@@ -113,7 +137,6 @@ fn apply_response(
         Some(checked) => checked.map_err(|error| error.to_string()),
         None => {
             session.cannot_refresh = Some(CannotRefresh::NoIdToken);
-            ctx.advise(session);
             Err(CannotRefresh::NoIdToken.to_string())
         }
     };

@@ -37,12 +37,8 @@ async fn prompts_again_after_too_early_login_unless_cutoff_advanced() {
         let client = RevokedClient::new(Some(-60));
         let ctx = client.context();
         let session = ctx.session().unwrap().unwrap();
-        Attempts::new(
-            ctx.paths.state_dir(),
-            &ctx.credential_entry(),
-            seconds_ago(100),
-        )
-        .record_rejected_login(&session, login_after);
+        Attempts::new(ctx.store, &ctx.credential_entry(), seconds_ago(100))
+            .record_rejected_login(&session, login_after);
         let outcome = renew(&ctx, None).await;
         assert_eq!(requests_login(&outcome), expects_login, "{login_after:?}");
         assert_eq!(

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::auth::context::{TrustedContext, stored_session};
+use crate::auth::handover::LiveSessions;
 use crate::config::trusted_issuers::TrustedIssuer;
 use crate::error::{Error, with_hint};
 use crate::session::{CannotRefresh, ReplacedSession, Session};
@@ -44,12 +45,13 @@ pub(super) fn profile_of_same_account(ctx: &TrustedContext<'_>, new: &Session) -
 pub(super) async fn replace_session(
     ctx: &TrustedContext<'_>,
     session: &mut Session,
+    live: &LiveSessions,
 ) -> Result<(), Error> {
     // Prevent a concurrent refresh from overwriting the new session with the old one.
-    let _session_lock = ctx.lock_session().await?;
+    let _session_lock = ctx.outwait_refresh().await?;
     let old = ctx.session();
     let issuers = ctx.issuers_sharing_session()?;
-    session.replaced = unexpired_sessions(ctx, &issuers);
+    session.replaced = unexpired_sessions(ctx, &issuers, |old| live.hands_over(old, session));
 
     // Record the login before storing the session. A locked keyring keeps the old session, which
     // may belong to another account. The record stops later commands from using that account.
@@ -92,7 +94,11 @@ pub(super) async fn replace_session(
 
 /// Collects the stored sessions, and the sessions that they replaced, if one of the issuers may
 /// still accept them. The new session keeps this list, so that a logout can revoke them too.
-fn unexpired_sessions(ctx: &TrustedContext<'_>, issuers: &[TrustedIssuer]) -> Vec<ReplacedSession> {
+fn unexpired_sessions(
+    ctx: &TrustedContext<'_>,
+    issuers: &[TrustedIssuer],
+    is_handed_over: impl Fn(&Session) -> bool,
+) -> Vec<ReplacedSession> {
     /// Bounds the size of the keyring entry. Older sessions are left to expire.
     const MAX_REPLACED: usize = 32;
     let mut replaced = Vec::new();
@@ -103,8 +109,10 @@ fn unexpired_sessions(ctx: &TrustedContext<'_>, issuers: &[TrustedIssuer]) -> Ve
         let has_seen =
             |issuer: &&TrustedIssuer| issuer.has_seen(&ctx.settings.profile, &fingerprint);
         let clusters = issuers.iter().filter(has_seen);
-        replaced
-            .extend(old.into_replaced(clusters.map(|issuer| issuer.cluster_id.clone()).collect()));
+        let clusters = clusters.map(|issuer| issuer.cluster_id.clone()).collect();
+
+        let is_handed_over = is_handed_over(&old);
+        replaced.extend(old.into_replaced(clusters, is_handed_over));
     }
 
     let now = ctx.clock.now();
@@ -142,7 +150,9 @@ mod tests {
                 name,
             );
             session.refresh_token = Some(Token::new("refresh".into()));
-            replace_session(&ctx, &mut session).await.unwrap();
+            replace_session(&ctx, &mut session, &LiveSessions::default())
+                .await
+                .unwrap();
             if is_used {
                 ctx.update_issuer(|trusted| {
                     trusted.record_login("default", &session.fingerprint())
@@ -170,7 +180,7 @@ mod tests {
 
         for (is_locked, session) in [(false, &mut earlier), (true, &mut later)] {
             home.store = Store::with_keychain(home.paths.state_dir(), is_locked);
-            replace_session(&home.trusted(|_| {}), session)
+            replace_session(&home.trusted(|_| {}), session, &LiveSessions::default())
                 .await
                 .unwrap();
         }

@@ -3,7 +3,7 @@ use std::path::Path;
 use time::{Duration, OffsetDateTime};
 
 use crate::auth::attempts::Attempts;
-use crate::store::Entry;
+use crate::store::{Entry, Store};
 
 fn attempts_at(dir: &Path, seconds: i64) -> Attempts {
     let now = OffsetDateTime::UNIX_EPOCH + Duration::seconds(seconds);
@@ -11,7 +11,7 @@ fn attempts_at(dir: &Path, seconds: i64) -> Attempts {
         issuer: "https://a",
         profile: "default",
     };
-    Attempts::new(&dir.join("state"), &entry, now)
+    Attempts::new(&Store::files(&dir.join("state")), &entry, now)
 }
 
 #[test]

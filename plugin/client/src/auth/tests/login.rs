@@ -1,17 +1,13 @@
-use gatepass_api::gateway::{Authentication, BearerTokens, renewal};
 use serde_json::json;
 
 use super::{cluster_and_home, context};
 use crate::auth::context::TrustedContext;
 use crate::auth::credential::{Credential, Origin};
 use crate::auth::login::{self, LoginNeed, LoginOptions, Trigger, lock_login, log_in};
-use crate::auth::renewal_process::roster::Roster;
-use crate::auth::streams::Progress;
 use crate::error::Error;
 use crate::oidc::{ErrorKind, account_name};
 use crate::testing::fake_cluster::TOKEN_PATH;
 use crate::testing::fake_home::UNREACHABLE_URL;
-use crate::testing::fake_issuer::problem;
 
 #[cfg(unix)]
 mod browser;
@@ -26,7 +22,7 @@ async fn automatic_login(ctx: &TrustedContext<'_>) -> Result<Credential, Error> 
     login::once(need).await?.exchange_and_store().await
 }
 
-async fn login_command(ctx: &TrustedContext<'_>) -> Result<Credential, Error> {
+pub(super) async fn login_command(ctx: &TrustedContext<'_>) -> Result<Credential, Error> {
     let lock = lock_login(ctx, None).await?;
     let logged_in = log_in(ctx, lock, &LoginOptions::default(), Trigger::LoginCommand).await?;
     logged_in.exchange_and_store().await
@@ -256,39 +252,5 @@ async fn tells_refused_scopes_from_refused_flow() {
         let outcome = login_command(&ctx).await;
 
         assert!(matches!(outcome, Err(Error::Oidc(error)) if error.kind == kind));
-    }
-}
-
-#[tokio::test]
-async fn warns_only_if_login_closes_streams() {
-    let (cluster, home) = cluster_and_home();
-    let ctx = context(&home);
-    let mut gateway = Authentication::new(true, BearerTokens::Always);
-    gateway.requires_renewal = true;
-    let mut credential = login_command(&ctx).await.unwrap();
-    credential.gateway = Some(gateway);
-
-    let mut process = Roster::new(ctx.store, ctx.credential_entry())
-        .join(None)
-        .unwrap();
-    process.report(&Progress {
-        open_requests: 7,
-        failure: None,
-    });
-    let open = |count| json!({"openRequests": count, "missingReplicas": 0, "graceSeconds": 30});
-
-    for (response, warns) in [
-        ((200, open(0)), false),
-        (problem(403, "revoked", ""), false),
-        ((200, open(2)), true),
-        (problem(429, "rate_limited", ""), true),
-    ] {
-        ctx.save_credential(&credential);
-        cluster.respond_once(renewal::PATH, response);
-        home.ui.output.lock().unwrap().clear();
-
-        login_command(&ctx).await.unwrap();
-
-        assert_eq!(home.ui.output().contains("will be closed"), warns);
     }
 }

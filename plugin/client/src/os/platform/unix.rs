@@ -132,8 +132,8 @@ pub(crate) fn launch_browser(
 
 /// Runs the plugin again in the background, without this process's stdin, stdout and stderr:
 /// kubectl waits until every process has closed the plugin's output. Waits until the new process
-/// has called [`detach`], because until then, Ctrl-C or a terminal that closes with kubectl would
-/// end it.
+/// has called [`release_parent`] or has exited. Before its [`detach`], Ctrl-C or a terminal that
+/// closes with kubectl would end it.
 pub(crate) fn spawn_detached(arguments: &[String]) -> io::Result<()> {
     const DETACH_TIMEOUT: Duration = Duration::from_secs(5);
     let mut command = Command::new(current_exe()?);
@@ -159,8 +159,6 @@ pub(crate) fn spawn_detached(arguments: &[String]) -> io::Result<()> {
 pub fn detach() {
     // This fails only if a user has run the command in a shell, where it may as well stay.
     let _ = process::setsid();
-    // Tell `spawn_detached`.
-    let _ = rustix::io::write(io::stdout(), b"\n");
 
     let entries = fs::read_dir("/dev/fd").into_iter().flatten().flatten();
     let descriptors: Vec<i32> = entries
@@ -176,6 +174,11 @@ pub fn detach() {
     std::mem::forget(
         security_framework::os::macos::keychain::SecKeychain::disable_user_interaction(),
     );
+}
+
+/// Lets the process that has called `spawn_detached` go on.
+pub fn release_parent() {
+    let _ = rustix::io::write(io::stdout(), b"\n");
 }
 
 /// Opens a file without blocking on a pipe. A new file is accessible only to its owner.

@@ -136,8 +136,8 @@ pub(crate) fn spawn_detached(arguments: &[String]) -> io::Result<()> {
         )
     };
 
-    // Leave the terminal's job if it allows that, because other terminals' shells depend on the
-    // process too.
+    // Leave the terminal's job if it allows that, because a library in another terminal may depend
+    // on the process too.
     let flags = CREATE::DETACHED_PROCESS | CREATE::NEW_PROCESS_GROUP;
     let spawned = spawn(flags | CREATE::BREAKAWAY_FROM_JOB).or_else(|_| spawn(flags));
     spawned
@@ -147,6 +147,9 @@ pub(crate) fn spawn_detached(arguments: &[String]) -> io::Result<()> {
 
 /// Not needed on Windows, where [`spawn_detached`] passes nothing on.
 pub fn detach() {}
+
+/// Not needed on Windows, where `spawn_detached` does not wait.
+pub fn release_parent() {}
 
 /// Opens a file, with brief retries: while another process replaces the file, Windows reports it as
 /// inaccessible or missing.

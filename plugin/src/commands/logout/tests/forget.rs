@@ -1,6 +1,6 @@
 use std::fs;
 
-use gatepass_client::auth::renewal_process::roster::Roster;
+use gatepass_client::auth::renewal_process::Registry;
 use gatepass_client::testing::fake_home::UNREACHABLE_URL;
 
 use super::*;
@@ -114,9 +114,9 @@ async fn leaves_nothing_of_an_unreachable_issuer() {
     for entry in [credential, lease] {
         home.machine.store.save(&entry, b"secret", None).unwrap();
     }
-    Attempts::new(&state_dir, &credential, SystemClock.now()).record_reported("kubectl");
-    Roster::new(&home.machine.store, credential)
-        .join(None)
+    Attempts::new(&home.machine.store, &credential, SystemClock.now()).record_reported("kubectl");
+    Registry::new(&home.machine.store, credential)
+        .claim(1)
         .unwrap();
 
     let output = home.forget(issuer).await.unwrap();
@@ -167,7 +167,8 @@ async fn revokes_a_replaced_session_of_an_earlier_client() {
 
     let now = SystemClock.now();
     let mut session = test_session("s", now, "unused");
-    session.replaced = test_session("s", now, "used").into_replaced(vec!["id-of-trial".into()]);
+    session.replaced =
+        test_session("s", now, "used").into_replaced(vec!["id-of-trial".into()], true);
     let entry = Entry::Session {
         idp: IDP,
         client_id: "earlier",
@@ -196,8 +197,7 @@ async fn keeps_the_leases_and_records_of_other_issuers() {
     };
     home.machine.store.save(&lease, b"secret", None).unwrap();
     let credential = Entry::Credential { issuer, profile };
-    let state_dir = home.machine.paths.state_dir();
-    let attempts = Attempts::new(state_dir, &credential, SystemClock.now());
+    let attempts = Attempts::new(&home.machine.store, &credential, SystemClock.now());
     attempts.record_reported("kubectl");
 
     home.forget(UNREACHABLE_URL).await.unwrap();

@@ -1,0 +1,158 @@
+//! Lets a new login keep the streams of the session that it replaces open.
+//!
+//! Only a session that the identity provider still refreshes is handed over. Otherwise, a user who
+//! signs out at the provider and logs in again would sustain the shell of a thief who has copied
+//! the earlier session. Nothing but a successful refresh counts as evidence.
+//!
+//! The issuer checks the rest: that both sessions have the same account and username, and that the
+//! new one has all groups of the earlier one.
+
+use std::time::Duration;
+
+use futures_util::{StreamExt as _, stream};
+use tokio::time::timeout;
+
+use crate::auth::context::{AuthContext, TrustedContext};
+use crate::auth::credential_renewal::{id_token, read_session};
+use crate::auth::renewal_process;
+use crate::auth::streams::{Lease, needs_user};
+use crate::config::settings::IssuerUrl;
+use crate::config::trusted_issuers::TrustedIssuer;
+use crate::error::Error;
+use crate::http::MAX_CONCURRENCY;
+use crate::session::Session;
+use crate::text::escape::Escaped;
+
+/// How long a login waits for an issuer to report open requests.
+const WARNING_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The stored sessions that the identity provider has refreshed just before a login.
+#[derive(Default)]
+pub(crate) struct LiveSessions {
+    fingerprints: Vec<String>,
+}
+
+impl LiveSessions {
+    /// Refreshes each stored session once, and warns if a failure will cost open streams. This must
+    /// precede the login, because some providers keep only a user's newest refresh token.
+    pub(crate) async fn find(ctx: &TrustedContext<'_>) -> Self {
+        let mut live = Self::default();
+        let Err(error) = live.refresh_stored(ctx).await else {
+            return live;
+        };
+
+        if let Some(streams) = describe_streams(ctx).await {
+            ctx.say(&format!(
+                "this login cannot take over your open shells, port forwards and watches \
+                 ({streams}), so they will be closed within minutes: {error}\n  next: to keep \
+                 them, press Ctrl-C instead of logging in"
+            ));
+        }
+        live
+    }
+
+    /// Fails only if a session may still be alive, but that could not be found out.
+    async fn refresh_stored(&mut self, ctx: &TrustedContext<'_>) -> Result<(), Error> {
+        if !stored_sessions(ctx).iter().any(Session::can_refresh) {
+            return Ok(());
+        }
+
+        let lock = ctx.outwait_refresh().await?;
+        let mut result = Ok(());
+        for mut session in stored_sessions(ctx) {
+            match id_token::refresh_locked(ctx, &mut session, &lock).await {
+                Ok(_) => self.fingerprints.push(session.fingerprint()),
+                Err(error) if needs_user(&error) => {}
+                Err(error) => result = Err(error),
+            }
+        }
+        result
+    }
+
+    /// Whether `new` takes over the streams of `old`, which the provider may have refused while the
+    /// user was logging in.
+    pub(crate) fn hands_over(&self, old: &Session, new: &Session) -> bool {
+        self.fingerprints.contains(&old.fingerprint())
+            && old.refusal().is_none()
+            && old.subject == new.subject
+    }
+}
+
+/// Returns the fingerprint of the current login, if that is `login` or has taken over its streams.
+pub async fn successor_of(ctx: &TrustedContext<'_>, login: &str) -> Result<String, Error> {
+    let current = read_session(ctx)?;
+    let is_successor = current.fingerprint() == login
+        || current.has_taken_over(login)
+        || is_alive_beside(ctx, login, &current).await?;
+    if !is_successor {
+        return Err(Error::SessionEnded("a newer login has replaced it".into()));
+    }
+    Ok(current.fingerprint())
+}
+
+/// A login that could not reach the desktop's keyring has left the earlier session there, without
+/// refreshing it. A process that can read that session makes up for the refresh.
+async fn is_alive_beside(
+    ctx: &TrustedContext<'_>,
+    login: &str,
+    current: &Session,
+) -> Result<bool, Error> {
+    let lock = ctx.lock_session().await?;
+    let is_earlier = |old: &Session| old.fingerprint() == login && old.subject == current.subject;
+    let Some(mut earlier) = stored_sessions(ctx).into_iter().find(is_earlier) else {
+        return Ok(false);
+    };
+
+    id_token::refresh_locked(ctx, &mut earlier, &lock).await?;
+    Ok(true)
+}
+
+/// The sessions in every backend that this process can read.
+fn stored_sessions(ctx: &TrustedContext<'_>) -> Vec<Session> {
+    let stored = ctx.store.all(&ctx.session_entry()).unwrap_or_default();
+    stored
+        .iter()
+        .filter_map(|found| Session::read(&found.secret, ctx.clock.now()))
+        .collect()
+}
+
+/// Says so if a login with another account is about to close streams.
+pub(crate) async fn warn_of_other_account(ctx: &TrustedContext<'_>, new: &Session) {
+    let old = ctx.session().ok().flatten();
+    if old.is_some_and(|old| old.subject != new.subject)
+        && let Some(streams) = describe_streams(ctx).await
+    {
+        ctx.say(&format!(
+            "you have logged in with another account, so the previous account's open shells, port \
+             forwards and watches ({streams}) will be closed within minutes\n  next: to use two \
+             accounts side by side, give each its own --profile"
+        ));
+    }
+}
+
+/// Counts the stored session's streams, as in `2 in cluster prod`. `None` if it has none.
+async fn describe_streams(ctx: &TrustedContext<'_>) -> Option<String> {
+    let issuers = ctx.issuers_sharing_session().unwrap_or_default();
+    let count_open = async |trusted: &TrustedIssuer| {
+        let issuer = &IssuerUrl::parse(&trusted.url).ok()?;
+        let ctx = AuthContext { issuer, ..**ctx };
+        let record = renewal_process::state(ctx.store, &ctx.credential_entry(), ctx.clock.now())
+            .filter(|record| record.pid.is_some())?;
+
+        // Ask the gateway, because the record may be minutes old.
+        let lease = Lease::from_credential(&ctx.credential()?, ctx.clock.now())?;
+        let count = match timeout(WARNING_TIMEOUT, lease.present(&ctx)).await {
+            Ok(Ok(response)) => response.open_requests,
+            Ok(Err(error)) if needs_user(&error) => 0,
+            _ => record.progress.open_requests?,
+        };
+        (count > 0).then(|| format!("{count} in cluster {}", Escaped(&trusted.cluster_name)))
+    };
+
+    let counts = stream::iter(&issuers)
+        .map(count_open)
+        .buffered(MAX_CONCURRENCY);
+    let counts: Vec<_> = counts.collect().await;
+    let counts: Vec<_> = counts.into_iter().flatten().collect();
+    (!counts.is_empty()).then(|| counts.join(", "))
+}

@@ -1,0 +1,151 @@
+//! The renewal processes of one credential, and their reports.
+//!
+//! A process runs for as long as it holds the lock of its key. Its PID proves nothing, because it
+//! may be from another container. It writes nothing when it exits, because its home directory may
+//! be gone by then. The next process to start removes what it has left.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::auth::streams::Progress;
+use crate::os::files::LockGuard;
+use crate::os::process::Process;
+use crate::os::state_file::StateFile;
+use crate::store::lock::{LockKind, Locks};
+use crate::store::{Entry, Store};
+
+pub(crate) const FILE_NAME: &str = "renewals.json";
+
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct Report {
+    pub(super) pid: u32,
+    /// The credential that the process had when it reported.
+    pub(super) credential_id: String,
+    pub(super) progress: Progress,
+}
+
+/// The reports of one credential's processes, by key.
+type Reports = BTreeMap<u64, Report>;
+
+#[derive(Clone, Copy)]
+pub struct Registry<'a> {
+    store: &'a Store,
+    entry: Entry<'a>,
+}
+
+impl<'a> Registry<'a> {
+    pub fn new(store: &'a Store, entry: Entry<'a>) -> Self {
+        Self { store, entry }
+    }
+
+    pub(super) fn is_running(&self, key: u64) -> bool {
+        let reports = self.read();
+        reports
+            .get(&key)
+            .is_some_and(|report| self.is_alive(key, report))
+    }
+
+    /// The reports of the processes that are running, and of those that have exited.
+    pub(super) fn reports(&self) -> (Vec<Report>, Vec<Report>) {
+        let (mut running, mut exited) = (Vec::new(), Vec::new());
+        for (key, report) in self.read() {
+            if self.is_alive(key, &report) {
+                running.push(report);
+            } else {
+                exited.push(report);
+            }
+        }
+        (running, exited)
+    }
+
+    /// Registers the current process. Returns `None` if another one runs for this key.
+    pub fn claim(self, key: u64) -> Option<Claim<'a>> {
+        let claim = |reports: &mut Reports| {
+            // A lock file can be deleted here, because every claim holds the state file's lock.
+            reports.retain(|other, report| {
+                let is_alive = self.is_alive(*other, report);
+                if !is_alive {
+                    self.locks().remove(&self.entry, LockKind::Renewal(*other));
+                }
+                is_alive
+            });
+            if reports.contains_key(&key) {
+                return None;
+            }
+
+            let locks = self.locks();
+            let lock = locks.acquire_unless_held(&self.entry, LockKind::Renewal(key))?;
+            let report = Report {
+                pid: std::process::id(),
+                ..Report::default()
+            };
+            reports.insert(key, report.clone());
+
+            Some(Claim {
+                registry: self,
+                key,
+                report,
+                _lock: lock,
+            })
+        };
+
+        // A full disk must not prevent renewals.
+        self.update(claim)
+            .unwrap_or_else(|| claim(&mut Reports::new()))
+    }
+
+    /// Where locks do not work, the PID has to do, or every request would start a process.
+    fn is_alive(&self, key: u64, report: &Report) -> bool {
+        let is_held = self.locks().is_held(&self.entry, LockKind::Renewal(key));
+        is_held.unwrap_or_else(|| Process::find(report.pid).is_some())
+    }
+
+    fn locks(&self) -> Locks {
+        Locks::new(self.store.metadata_dir().join("locks"))
+    }
+
+    fn file(&self) -> (StateFile<BTreeMap<String, Reports>>, String) {
+        let dir = self.store.metadata_dir();
+        (StateFile::new(dir.join(FILE_NAME)), self.entry.key(&dir))
+    }
+
+    fn read(&self) -> Reports {
+        let (file, name) = self.file();
+        let mut all = file.read().unwrap_or_default();
+        all.remove(&name).unwrap_or_default()
+    }
+
+    fn update<T>(&self, change: impl FnOnce(&mut Reports) -> T) -> Option<T> {
+        let (file, name) = self.file();
+        let log = |error| tracing::info!(%error, "cannot record the state of the renewal process");
+        let updated = file.update(|all| change(all.entry(name).or_default()));
+        updated.map_err(log).ok()
+    }
+}
+
+/// The current process's entry in the [`Registry`]. Dropping it frees the key.
+pub struct Claim<'a> {
+    registry: Registry<'a>,
+    key: u64,
+    report: Report,
+    _lock: LockGuard,
+}
+
+impl Claim<'_> {
+    /// Records the process's progress, for `status` and `doctor`.
+    pub fn report(&mut self, credential_id: &str, progress: &Progress) {
+        // The credential matters only for a failure, so a healthy process rarely writes.
+        let is_same_credential =
+            progress.failure.is_none() || self.report.credential_id == credential_id;
+        if self.report.progress == *progress && is_same_credential {
+            return;
+        }
+
+        credential_id.clone_into(&mut self.report.credential_id);
+        self.report.progress.clone_from(progress);
+        self.registry
+            .update(|reports| reports.insert(self.key, self.report.clone()));
+    }
+}

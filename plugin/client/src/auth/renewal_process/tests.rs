@@ -1,0 +1,158 @@
+use std::fs;
+
+use gatepass_api::gateway::{Authentication, BearerTokens};
+
+use super::*;
+use crate::auth::streams::Failure;
+use crate::error::Error;
+use crate::http::Route;
+use crate::testing::fake_home::{FakeHome, UNREACHABLE_URL, due_credential, fresh_credential};
+
+fn renewable(credential: Credential) -> Credential {
+    let mut credential = credential.with_origin(Origin::Login("login"), None);
+    let mut gateway = Authentication::new(true, BearerTokens::Always);
+    gateway.requires_renewal = true;
+    credential.gateway = Some(gateway);
+    credential
+}
+
+fn failed() -> Progress {
+    Progress {
+        open_requests: Some(1),
+        failure: Some(Failure::from(&Error::LoginTimeout(1))),
+    }
+}
+
+fn state_of(ctx: &AuthContext<'_>) -> Option<Record> {
+    state(ctx.store, &ctx.credential_entry(), ctx.clock.now())
+}
+
+#[test]
+fn only_a_renewable_credential_of_a_login_gets_a_process() {
+    let home = FakeHome::new(UNREACHABLE_URL, false);
+    let has_job = |credential| {
+        Job::new(&home.context(), &Environment::default(), &credential, None).is_some()
+    };
+    let mut credential = renewable(fresh_credential("alice"));
+    credential.session = "session".into();
+
+    assert!(has_job(credential.clone()));
+    assert!(!has_job(fresh_credential("alice")));
+    assert!(!has_job(credential.clone().with_origin(Origin::Job, None)));
+    assert!(!has_job(
+        credential.with_origin(Origin::SshClient("laptop"), None)
+    ));
+}
+
+#[test]
+fn programs_share_a_process_only_if_it_works_for_both() {
+    let caller = Process::find(std::process::id()).unwrap();
+    let route = Route {
+        server: "https://127.0.0.1:8443".parse().unwrap(),
+        proxy: None,
+    };
+    let plain = Environment::default();
+    let with = |name| plain.with([(name, "value")].into_iter());
+    let shared = owner::key("first", None, None, &plain);
+
+    assert_eq!(shared, owner::key("first", None, None, &with("EDITOR")));
+    for other in [
+        owner::key("second", None, None, &plain),
+        owner::key("first", Some(&caller), None, &plain),
+        owner::key("first", None, Some(&route), &plain),
+        owner::key("first", None, None, &with("HTTPS_PROXY")),
+        owner::key("first", None, None, &with("DBUS_SESSION_BUS_ADDRESS")),
+    ] {
+        assert_ne!(shared, other);
+    }
+}
+
+#[test]
+fn command_line_has_no_password_and_needs_no_quotes() {
+    let home = FakeHome::new(UNREACHABLE_URL, false);
+    let route = Route {
+        server: UNREACHABLE_URL.parse().unwrap(),
+        proxy: Some("http://alice:password@proxy".into()),
+    };
+    let ctx = AuthContext {
+        route: Some(&route),
+        ..home.context()
+    };
+    let mut credential = renewable(fresh_credential("alice"));
+    credential.session = r#"a" --issuer=b"#.into();
+
+    let job = Job::new(&ctx, &Environment::default(), &credential, None).unwrap();
+
+    assert!(job.has_route && !format!("{job:?}").contains("password"));
+    assert!(!job.encode().contains([' ', '"']));
+    assert_eq!(Job::decode(&job.encode()), Ok(job));
+}
+
+#[test]
+fn one_process_runs_for_each_key() {
+    let home = FakeHome::new(UNREACHABLE_URL, false);
+    let ctx = home.context();
+    let registry = Registry::new(ctx.store, ctx.credential_entry());
+
+    let first = registry.claim(1).unwrap();
+    assert!(registry.is_running(1) && !registry.is_running(2));
+    assert!(registry.claim(1).is_none());
+    assert!(registry.claim(2).is_some());
+
+    drop(first);
+    assert!(!registry.is_running(1));
+    assert!(registry.claim(1).is_some());
+}
+
+#[test]
+fn next_process_removes_what_earlier_ones_have_left() {
+    let home = FakeHome::new(UNREACHABLE_URL, false);
+    let ctx = home.context();
+    let registry = Registry::new(ctx.store, ctx.credential_entry());
+    drop((0..10).map(|key| registry.claim(key)).collect::<Vec<_>>());
+
+    let _next = registry.claim(10);
+
+    let locks = fs::read_dir(ctx.store.metadata_dir().join("locks")).unwrap();
+    assert_eq!(locks.count(), 1);
+    assert!(registry.reports().1.is_empty());
+}
+
+#[test]
+fn failure_shows_only_if_no_process_has_renewed() {
+    let home = FakeHome::new(UNREACHABLE_URL, false);
+    let ctx = home.context();
+    let registry = Registry::new(ctx.store, ctx.credential_entry());
+    let _healthy = registry.claim(1).unwrap();
+    let mut failing = registry.claim(2).unwrap();
+    failing.report("id", &failed());
+
+    for (stored, shows_failure) in [
+        (fresh_credential("alice"), false),
+        (due_credential("alice"), true),
+    ] {
+        ctx.save_credential(&renewable(stored));
+        let failure = state_of(&ctx).unwrap().progress.failure;
+        assert_eq!(failure.is_some(), shows_failure);
+    }
+}
+
+#[test]
+fn failure_outlasts_its_process_until_there_is_a_new_credential() {
+    let home = FakeHome::new(UNREACHABLE_URL, false);
+    let ctx = home.context();
+    let credential = renewable(due_credential("alice"));
+    ctx.save_credential(&credential);
+
+    let claim = Registry::new(ctx.store, ctx.credential_entry()).claim(1);
+    claim.unwrap().report(&credential.credential_id, &failed());
+
+    let record = state_of(&ctx).unwrap();
+    assert_eq!(
+        (record.pid, record.progress.failure),
+        (None, failed().failure)
+    );
+
+    ctx.save_credential(&renewable(fresh_credential("another")));
+    assert_eq!(state_of(&ctx), None);
+}
