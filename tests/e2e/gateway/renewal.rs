@@ -229,7 +229,7 @@ fn stream_does_not_depend_on_another_programs_process() {
 }
 
 #[test]
-fn second_login_takes_over_only_a_session_that_the_provider_refreshes() {
+fn second_login_takes_over_the_streams() {
     let world = World::behind_gateway(&DIRS, "second-login");
     let (hana, clock) = user_with_clock(&world, "hana");
     let _watch = hana.start_kubectl(&WATCH);
@@ -251,11 +251,21 @@ fn second_login_takes_over_only_a_session_that_the_provider_refreshes() {
         renewal_status(&hana),
         json!({"pid": process, "openRequests": 1})
     );
+}
 
-    world.idp.revoke("hana");
-    hana.gatepass(&["login"]).expect_ok();
+#[test]
+fn login_after_a_sign_out_at_the_provider_takes_nothing_over() {
+    let world = World::behind_gateway(&DIRS, "signed-out");
+    let (sid, clock) = user_with_clock(&world, "sid");
+    let _watch = sid.start_kubectl(&WATCH);
+    wait_for_streams(&world.issuer, 1);
+    let process = background_process(&sid);
+
+    world.idp.revoke("sid");
+    sid.gatepass(&["login"]).expect_ok();
     let issued = world.issuer.issued_count();
-    clock.set(3 * DUE);
+    clock.set(DUE);
+
     until("the process gives up", || !is_running(process));
     assert_eq!(world.issuer.issued_count(), issued);
 }
