@@ -435,8 +435,31 @@ impl Store {
         Ok(())
     }
 
+    /// Reads the tokens that `ssh` obtained from these issuers, for all hosts.
+    pub(crate) fn load_host_leases(
+        &self,
+        issuers: &[&str],
+        profile: &str,
+    ) -> Result<Vec<Secret>, StoreError> {
+        let mut leases = Vec::new();
+        self.for_each_host_lease(issuers, profile, |entry| {
+            leases.extend(self.load(entry)?);
+            Ok(())
+        })?;
+        Ok(leases)
+    }
+
     /// Deletes the tokens that `ssh` obtained from these issuers, for all hosts.
     pub fn delete_host_leases(&self, issuers: &[&str], profile: &str) -> Result<(), StoreError> {
+        self.for_each_host_lease(issuers, profile, |entry| self.delete(entry).map(drop))
+    }
+
+    fn for_each_host_lease(
+        &self,
+        issuers: &[&str],
+        profile: &str,
+        mut visit: impl FnMut(&Entry<'_>) -> Result<(), StoreError>,
+    ) -> Result<(), StoreError> {
         let any_lease = Entry::HostLease {
             issuer: "",
             profile,
@@ -447,7 +470,7 @@ impl Store {
             if let Some([issuer, _, host]) = &entry::parse_parts(&key, entry::HOST_LEASE)
                 && issuers.contains(&issuer.as_str())
             {
-                self.delete(&Entry::HostLease {
+                visit(&Entry::HostLease {
                     issuer,
                     profile,
                     host,

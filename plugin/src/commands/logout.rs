@@ -12,7 +12,7 @@ use std::mem;
 use std::time::Duration;
 
 use gatepass_client::auth::attempts::Attempts;
-use gatepass_client::auth::context::SLOW_REFRESH_LOCK_TIMEOUT;
+use gatepass_client::auth::context::REFRESH_LOCK_TIMEOUT;
 use gatepass_client::config::settings::{IssuerUrl, Settings};
 use gatepass_client::config::trusted_issuers::{PinnedIdp, TrustedIssuer, TrustedIssuersFile};
 use gatepass_client::error::{CommandError, Error};
@@ -40,7 +40,7 @@ use crate::system::System;
 /// How long to wait for a login in progress.
 const LOGIN_LOCK_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a refresh in progress may delay the revocation at the issuers.
-const REFRESH_LOCK_TIMEOUT: Duration = Duration::from_secs(1);
+const MAX_REVOCATION_DELAY: Duration = Duration::from_secs(1);
 
 /// The steps of a logout that failed. All other steps succeeded.
 #[derive(Debug, Default, thiserror::Error)]
@@ -320,7 +320,7 @@ impl LogoutContext<'_> {
     ) -> Result<LockGuard, LockError> {
         let (locks, entry) = (self.locks.clone(), name.entry());
         let lock = |timeout| locks.acquire(&entry, LockKind::Refresh, timeout);
-        if let Ok(guard) = lock(REFRESH_LOCK_TIMEOUT).await {
+        if let Ok(guard) = lock(MAX_REVOCATION_DELAY).await {
             return Ok(guard);
         }
 
@@ -331,7 +331,7 @@ impl LogoutContext<'_> {
         }
         self.failures = failures;
 
-        lock(SLOW_REFRESH_LOCK_TIMEOUT).await
+        lock(REFRESH_LOCK_TIMEOUT).await
     }
 
     /// Revokes each stored copy of a session.

@@ -37,14 +37,14 @@ pub fn renew_streams(target: &TargetOptions, job: &Job, system: &System<'_>) -> 
     let settings = load_settings()?;
 
     let store = settings.store(&system.paths)?;
-    let route = inherited_route(&env).filter(|_| job.has_route);
     let context = AuthContext {
         purpose: Purpose::Background,
         ui: &Terminal::NON_INTERACTIVE,
-        route: route.as_ref(),
         ..system.auth_context(settings.issuer()?, &settings, &store)
     };
-    let context = context.pinned()?;
+    let route = choose_route(&context, job, &env);
+    let route = route.as_ref();
+    let context = AuthContext { route, ..context }.pinned()?;
 
     let Some(claim) = Registry::new(&store, context.credential_entry()).claim(job.key) else {
         return Ok(());
@@ -71,9 +71,16 @@ pub fn renew_streams(target: &TargetOptions, job: &Job, system: &System<'_>) -> 
     })?)
 }
 
-fn inherited_route(env: &Environment) -> Option<Route> {
-    let info = ExecInfo::parse(env.var("KUBERNETES_EXEC_INFO")?).ok()?;
-    info.cluster.route()
+/// A client library may not say how it connects. It then probably takes the same route as the
+/// command that has obtained the credential.
+fn choose_route(context: &AuthContext<'_>, job: &Job, env: &Environment) -> Option<Route> {
+    let request = env.var("KUBERNETES_EXEC_INFO");
+    let request = request.and_then(|json| ExecInfo::parse(json).ok());
+
+    match request.and_then(|request| request.cluster.route()) {
+        Some(route) => job.has_route.then_some(route),
+        None => context.credential()?.route,
+    }
 }
 
 /// Keeps the job's streams open until it has none, or until that needs the user.
@@ -143,8 +150,53 @@ fn is_logged_out(context: &TrustedContext<'_>) -> bool {
 #[cfg(test)]
 mod tests {
     use gatepass_client::os::clock::SystemClock;
+    use gatepass_client::testing::fake_home::{FakeHome, UNREACHABLE_URL, fresh_credential};
+    use serde_json::json;
+    use time::OffsetDateTime;
 
     use super::*;
+
+    pub(super) fn job_for(login: String) -> Job {
+        Job {
+            key: 1,
+            caller: None,
+            has_route: false,
+            login,
+            session: String::new(),
+            credential_id: String::new(),
+            expires: OffsetDateTime::UNIX_EPOCH,
+        }
+    }
+
+    #[test]
+    fn takes_the_callers_route_or_else_the_credentials() {
+        let home = FakeHome::new(UNREACHABLE_URL, false);
+        let mut credential = fresh_credential("alice");
+        credential.route = Some(Route {
+            server: UNREACHABLE_URL.parse().unwrap(),
+            proxy: Some("stored".into()),
+        });
+        home.context().save_credential(&credential);
+
+        let own = json!({"server": UNREACHABLE_URL, "proxy-url": "own"});
+        for (cluster, has_route, expected) in [
+            (&own, true, Some("own")),
+            (&own, false, None),
+            (&json!(null), false, Some("stored")),
+        ] {
+            let version = "client.authentication.k8s.io/v1";
+            let request = json!({"apiVersion": version, "spec": {"cluster": cluster}}).to_string();
+            let env = Environment::new([("KUBERNETES_EXEC_INFO".into(), request.into())]);
+            let job = Job {
+                has_route,
+                ..job_for("login".into())
+            };
+
+            let route = choose_route(&home.context(), &job, &env);
+
+            assert_eq!(route.and_then(|route| route.proxy).as_deref(), expected);
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn exits_only_between_renewals() {

@@ -18,7 +18,7 @@ use super::kubectl_command::subcommand;
 /// The subcommands of kubectl that keep no request open, unless a flag asks for that. A kuberc
 /// alias cannot have one of these names. A kuberc that makes `--watch` a default of `get` is not
 /// noticed.
-const BRIEF_SUBCOMMANDS: [&str; 26] = [
+const BRIEF_SUBCOMMANDS: [&str; 25] = [
     "__complete",
     "__completeNoDesc",
     "annotate",
@@ -35,7 +35,6 @@ const BRIEF_SUBCOMMANDS: [&str; 26] = [
     "describe",
     "diff",
     "edit",
-    "events",
     "explain",
     "expose",
     "get",

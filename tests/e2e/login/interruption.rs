@@ -14,7 +14,7 @@ use serde_json::json;
 
 static DIRS: TestDirs = TestDirs::new("interruption");
 /// The time that a command has to exit after Ctrl-C, or to complete after an interrupted one. It is
-/// shorter than the 45 s timeout of the refresh lock, so a command that waits for that timeout
+/// shorter than the timeout of the refresh lock, so a command that waits for that timeout
 /// fails the test.
 const TIME_LIMIT: Duration = Duration::from_secs(30);
 const WHOAMI: [&str; 2] = ["auth", "whoami"];

@@ -32,12 +32,8 @@ pub(crate) const COMMAND_REFRESH_TIMEOUT: Duration =
 /// and a provider that rotates refresh tokens ends the session if the response is lost.
 pub const MAX_REFRESH_TIMEOUT: Duration = Duration::minutes(2);
 
-/// How long to wait for another process's refresh, which takes one request and a few keyring reads.
-const REFRESH_LOCK_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(45);
-
-/// How long a login or logout waits for another process's refresh. It exceeds
-/// [`MAX_REFRESH_TIMEOUT`].
-pub const SLOW_REFRESH_LOCK_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(150);
+/// How long to wait for another process's refresh. It exceeds [`MAX_REFRESH_TIMEOUT`].
+pub const REFRESH_LOCK_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(150);
 
 /// How long to wait for another process to obtain this cluster's certificate: a refresh and two
 /// issuer requests with retries.
@@ -308,14 +304,6 @@ impl TrustedContext<'_> {
         let entry = self.session_entry();
         self.locks()
             .acquire(&entry, LockKind::Refresh, REFRESH_LOCK_TIMEOUT)
-            .await
-    }
-
-    /// Like [`Self::lock_session`], but outwaits a background process whose provider is slow.
-    pub(crate) async fn outwait_refresh(&self) -> Result<LockGuard, LockError> {
-        let entry = self.session_entry();
-        self.locks()
-            .acquire(&entry, LockKind::Refresh, SLOW_REFRESH_LOCK_TIMEOUT)
             .await
     }
 

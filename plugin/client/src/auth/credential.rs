@@ -32,8 +32,8 @@ pub struct Credential {
     /// A token that authenticates without the key, if the gateway allows that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bearer_token: Option<Token>,
-    /// The route by which the credential was obtained, if the gateway requires renewals. `login`
-    /// and `logout` reach the gateway by it, without needing its context.
+    /// The route by which the credential was obtained, if the gateway requires renewals. It serves
+    /// processes that do not know the context's route.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub route: Option<Route>,
     /// The first certificate issued for this key, if `certificate` is a later one.

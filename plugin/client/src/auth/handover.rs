@@ -10,9 +10,10 @@
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
+use serde::de::IgnoredAny;
 use tokio::time::timeout;
 
-use crate::auth::context::{AuthContext, TrustedContext};
+use crate::auth::context::{AuthContext, MAX_REFRESH_TIMEOUT, TrustedContext};
 use crate::auth::credential_renewal::{id_token, read_session};
 use crate::auth::renewal_process;
 use crate::auth::streams::{Lease, needs_user};
@@ -37,15 +38,24 @@ impl LiveSessions {
     /// precede the login, because some providers keep only a user's newest refresh token.
     pub(crate) async fn find(ctx: &TrustedContext<'_>) -> Self {
         let mut live = Self::default();
-        let Err(error) = live.refresh_stored(ctx).await else {
-            return live;
+        let warning = match live.refresh_stored(ctx).await {
+            Err(error) => describe_streams(ctx).await.map(|streams| {
+                format!(
+                    "this login cannot take over your open shells, port forwards and watches \
+                     ({streams}), so they will be closed within minutes: {error}"
+                )
+            }),
+            Ok(()) if !live.fingerprints.is_empty() && is_forwarded_to_a_host(ctx) => Some(
+                "any shells, port forwards and watches that you have open on a host under \
+                 `kubectl gatepass ssh` will be closed within minutes of this login"
+                    .to_owned(),
+            ),
+            Ok(()) => None,
         };
 
-        if let Some(streams) = describe_streams(ctx).await {
+        if let Some(warning) = warning {
             ctx.say(&format!(
-                "this login cannot take over your open shells, port forwards and watches \
-                 ({streams}), so they will be closed within minutes: {error}\n  next: to keep \
-                 them, press Ctrl-C instead of logging in"
+                "{warning}\n  next: to keep them, press Ctrl-C instead of logging in"
             ));
         }
         live
@@ -57,7 +67,14 @@ impl LiveSessions {
             return Ok(());
         }
 
-        let lock = ctx.outwait_refresh().await?;
+        // If the user abandons the login, a response that came too late would have cost the streams.
+        let mut context = **ctx;
+        if has_renewal_process(ctx) {
+            context.refresh_timeout = MAX_REFRESH_TIMEOUT;
+        }
+        let ctx = &context.with_pins(ctx.pins.clone());
+
+        let lock = ctx.lock_session().await?;
         let mut result = Ok(());
         for mut session in stored_sessions(ctx) {
             match id_token::refresh_locked(ctx, &mut session, &lock).await {
@@ -114,6 +131,28 @@ fn stored_sessions(ctx: &TrustedContext<'_>) -> Vec<Session> {
         .iter()
         .filter_map(|found| Session::read(&found.secret, ctx.clock.now()))
         .collect()
+}
+
+fn has_renewal_process(ctx: &TrustedContext<'_>) -> bool {
+    let issuers = ctx.issuers_sharing_session().unwrap_or_default();
+    issuers.iter().any(|issuer| {
+        let entry = issuer.credential_entry(&ctx.settings.profile);
+        let record = renewal_process::state(ctx.store, &entry, ctx.clock.now());
+        record.is_some_and(|record| record.pid.is_some())
+    })
+}
+
+/// Whether `ssh` has a valid token for a host. A login does not take over that host's streams.
+fn is_forwarded_to_a_host(ctx: &TrustedContext<'_>) -> bool {
+    let issuers = ctx.issuers_sharing_session().unwrap_or_default();
+    let urls: Vec<_> = issuers.iter().map(|issuer| issuer.url.as_str()).collect();
+    let stored = ctx.store.load_host_leases(&urls, &ctx.settings.profile);
+
+    // Each entry also has the host's CSR.
+    let stored = stored.unwrap_or_default().into_iter();
+    stored
+        .filter_map(|json| serde_json::from_slice::<(IgnoredAny, Lease)>(&json).ok())
+        .any(|(_, lease)| lease.is_valid(ctx.clock.now()))
 }
 
 /// Says so if a login with another account is about to close streams.

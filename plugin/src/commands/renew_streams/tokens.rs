@@ -144,21 +144,8 @@ mod tests {
     use gatepass_client::testing::fake_home::{FakeHome, UNREACHABLE_URL, fresh_credential};
     use gatepass_client::testing::revoked::session;
 
-    use time::OffsetDateTime;
-
+    use super::super::tests::job_for;
     use super::*;
-
-    fn job_for(login: String) -> Job {
-        Job {
-            key: 1,
-            caller: None,
-            has_route: false,
-            login,
-            session: String::new(),
-            credential_id: String::new(),
-            expires: OffsetDateTime::UNIX_EPOCH,
-        }
-    }
 
     #[tokio::test]
     async fn uses_a_later_logins_credential_only_after_a_handover() {

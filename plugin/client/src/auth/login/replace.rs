@@ -48,7 +48,7 @@ pub(super) async fn replace_session(
     live: &LiveSessions,
 ) -> Result<(), Error> {
     // Prevent a concurrent refresh from overwriting the new session with the old one.
-    let _session_lock = ctx.outwait_refresh().await?;
+    let _session_lock = ctx.lock_session().await?;
     let old = ctx.session();
     let issuers = ctx.issuers_sharing_session()?;
     session.replaced = unexpired_sessions(ctx, &issuers, |old| live.hands_over(old, session));

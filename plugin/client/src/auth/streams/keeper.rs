@@ -187,6 +187,10 @@ impl Keeper {
         if may_be_open && lease.is_due(now) {
             return self.schedule_renewal(now);
         }
+        if may_be_open {
+            // The requests depend on this token, even if another program replaces it earlier.
+            self.checkpoints.insert(lease.renew_at);
+        }
 
         let is_finished = self.requests == Requests::Closed && self.checkpoints.is_empty();
         if is_finished || !may_be_open && now > self.deadline(lease) {

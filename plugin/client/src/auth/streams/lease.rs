@@ -74,6 +74,10 @@ impl Lease {
         now >= self.renew_at
     }
 
+    pub(crate) fn is_valid(&self, now: OffsetDateTime) -> bool {
+        now < self.expires
+    }
+
     pub(crate) async fn present(&self, ctx: &AuthContext<'_>) -> Result<RenewalResponse, Error> {
         let route = self.route.as_ref();
         let ctx = AuthContext { route, ..*ctx }.pinned()?;

@@ -9,9 +9,10 @@ use crate::auth::handover::successor_of;
 use crate::auth::login::stored_fingerprint;
 use crate::auth::renewal_process::{Claim, Registry};
 use crate::auth::streams::Progress;
-use crate::store::Store;
+use crate::store::{Entry, Store};
 use crate::testing::fake_cluster::TOKEN_PATH;
 use crate::testing::fake_issuer::problem;
+use crate::testing::revoked::seconds_ago;
 
 fn signed_out() -> (u16, Value) {
     (400, json!({"error": "invalid_grant"}))
@@ -151,5 +152,28 @@ async fn only_another_account_is_told_that_streams_will_close() {
 
         let warning = "(2 in cluster prod) will be closed";
         assert_eq!(home.ui.output().contains(warning), warns, "{account}");
+    }
+}
+
+#[tokio::test]
+async fn login_warns_of_streams_on_a_host_while_its_token_is_valid() {
+    for (age, warns) in [(-60, true), (60, false)] {
+        let (cluster, home) = cluster_and_home();
+        let ctx = context(&home);
+        log_in(&ctx).await;
+        let entry = Entry::HostLease {
+            issuer: &cluster.url,
+            profile: &ctx.settings.profile,
+            host: "bastion",
+        };
+        let expires = seconds_ago(age);
+        let lease = json!(["csr", {"token": "t", "renew_at": expires, "expires": expires}]);
+        ctx.store
+            .save(&entry, lease.to_string().as_bytes(), None)
+            .unwrap();
+
+        log_in(&ctx).await;
+
+        assert_eq!(home.ui.output().contains("gatepass ssh"), warns);
     }
 }

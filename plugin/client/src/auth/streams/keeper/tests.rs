@@ -127,6 +127,17 @@ fn later_session_keeps_the_process_only_while_the_earlier_one_has_requests() {
 }
 
 #[test]
+fn presents_for_the_earlier_session_although_another_program_renews_first() {
+    let later = |issued| issued_at(issued).with_earlier_session(Some("earlier".into()));
+    let mut keeper = keeper();
+    keeper.present_at(603, &later(480), counted(1, 0));
+
+    // A library gets a new token after half of the lifetime.
+    assert_eq!(keeper.idle_at(950, &later(780)), after(10, Step::Idle));
+    assert_eq!(keeper.idle_at(960, &later(780)), Next::Now(Step::Present));
+}
+
+#[test]
 fn regular_cadence_presents_twice_in_each_grace_period() {
     let intervals = [0, 30, 120, 3600].map(|grace| {
         let (mut keeper, lease) = (Keeper::new(Cadence::Regular), issued_at(0));
