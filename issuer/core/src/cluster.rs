@@ -101,6 +101,14 @@ impl Cluster {
             .map(|authenticator| authenticator.idp.issuer.as_str())
     }
 
+    /// Whether the plugin, a workload or a browser may log in with this client of this provider.
+    pub(crate) fn has_client(&self, provider: &str, client_id: &str) -> bool {
+        let for_browsers = self.browser_auth.iter().map(|auth| &auth.authenticator.idp);
+        self.idps()
+            .chain(for_browsers)
+            .any(|idp| idp.issuer == provider && idp.client(client_id).is_some())
+    }
+
     /// The configured prefixes of usernames and groups.
     pub fn prefixes(&self) -> impl Iterator<Item = &str> {
         self.authenticators

@@ -377,7 +377,9 @@ impl Gateway {
 
     /// Closes the open requests that are no longer authorized.
     pub fn reauthorize(&self) {
-        let cluster = self.services.cluster();
+        let Settings {
+            cluster, recording, ..
+        } = (self.services.settings)();
         let now = (self.services.clock)();
 
         self.registry.reauthorize(now, |credential| {
@@ -386,6 +388,9 @@ impl Gateway {
 
         if let Some(grace) = cluster.renewal_grace {
             self.registry.close_unrenewed(grace, now);
+        }
+        if let Some(recording) = recording {
+            self.registry.close_unrecorded(&recording);
         }
     }
 

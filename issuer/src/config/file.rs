@@ -79,7 +79,8 @@ pub struct Configuration {
     /// proxy in `listen.terminatingProxy`.
     pub web: Option<WebSection>,
     /// Records `exec` and `attach` sessions, encrypted with the auditors' public keys. Off by
-    /// default. Requires `gateway`. Changes apply to shells that are opened afterwards.
+    /// default. Requires `gateway`. A change closes the unrecorded shells that it would record.
+    /// A recording that has begun keeps its settings.
     pub recording: Option<RecordingSection>,
     /// Calls a webhook when a sudo role is requested, granted or denied, and when break-glass is
     /// used.

@@ -89,6 +89,8 @@ pub enum Origin {
 pub struct Login {
     /// The OIDC issuer URL.
     pub provider: String,
+    /// The OIDC client's ID. Credentials from version 0.9.0 have none.
+    pub client: Option<String>,
     /// Identifies the account at that provider: see [`crate::token::ids::subject_id`].
     pub subject_id: String,
     pub session: String,
@@ -112,6 +114,7 @@ pub struct Login {
 #[serde(rename_all = "camelCase")]
 struct GatewayClaims {
     provider: String,
+    client: Option<String>,
     #[serde(flatten)]
     identity: Identity,
     marker: String,
@@ -216,6 +219,7 @@ impl GatewayClaims {
         let identity = approved.identity();
         Self {
             provider: approved.provider().to_owned(),
+            client: Some(approved.client.clone()),
             identity: Identity {
                 username: identity.username().to_owned(),
                 uid: identity.uid().to_owned(),
@@ -248,6 +252,7 @@ impl GatewayClaims {
 
         let login = Login {
             provider: self.provider,
+            client: self.client,
             subject_id: marker.subject_id().to_owned(),
             session: marker.session.to_owned(),
             login_time: Timestamp::from_unix(marker.login_time),

@@ -87,6 +87,7 @@ pub(crate) struct CertificateContents {
 #[derive(Debug)]
 pub struct ApprovedCertificate {
     provider: String,
+    pub(crate) client: String,
     is_workload: bool,
     identity: MappedIdentity,
     is_bound: bool,
@@ -227,6 +228,7 @@ impl Cluster {
 
         Ok(ApprovedCertificate {
             provider: caller.id_token.issuer().to_owned(),
+            client: caller.id_token.client_id().to_owned(),
             issued_at: now,
             claims_time: caller.id_token.claims_time(),
             is_for_gateway: self.has_gateway || scope.is_some(),

@@ -95,7 +95,10 @@ pub(super) fn action(stage: Stage, reason: &CloseReason) -> Action {
 fn is_routine(reason: &AccessDenied) -> bool {
     matches!(
         reason,
-        AccessDenied::OpenTooLong | AccessDenied::LostPermissions | AccessDenied::NotRenewed
+        AccessDenied::OpenTooLong
+            | AccessDenied::LostPermissions
+            | AccessDenied::NotRenewed
+            | AccessDenied::RecordingRequired
     )
 }
 
@@ -146,6 +149,7 @@ mod tests {
             (Denied(AccessDenied::OpenTooLong), routine),
             (Denied(AccessDenied::LostPermissions), routine),
             (Denied(AccessDenied::NotRenewed), routine),
+            (Denied(AccessDenied::RecordingRequired), routine),
             (Denied(AccessDenied::SessionExpired), lost_access),
             (Denied(AccessDenied::ProviderRemoved), lost_access),
             (

@@ -83,6 +83,7 @@ pub(super) async fn start(
     let Some(settings) =
         settings.filter(|settings| settings.applies_to(caller.credential, namespace))
     else {
+        open_request.registration().mark_unrecorded(namespace);
         return Ok(None);
     };
 

@@ -20,6 +20,7 @@ use tokio::time::Instant;
 use super::ending::{self, Action, CloseReason, Stage};
 use super::headers;
 use super::rejection::Rejection;
+use super::settings::Recording;
 use crate::activity::OpenPaths;
 
 /// Maximum number of open requests per user. The same limit applies to a user's connections. An IDE
@@ -69,6 +70,8 @@ pub(super) struct Registration {
     /// The decoded path if the request is long-running: a watch, a followed log, a shell or a
     /// forwarded port.
     pub(super) stream_path: Option<String>,
+    /// See [`Self::mark_unrecorded`].
+    unrecorded_namespace: OnceLock<Option<String>>,
     opened_at: Timestamp,
     /// The latest expiry of a renewal that applies to this request, in Unix seconds, or 0.
     renewed_until: AtomicI64,
@@ -162,6 +165,7 @@ impl Registry {
             user: Arc::clone(&user),
             connection,
             stream_path,
+            unrecorded_namespace: OnceLock::new(),
             opened_at: now,
             renewed_until: AtomicI64::new(0),
             state: Mutex::new(State {
@@ -206,6 +210,19 @@ impl Registry {
                 let renewed_until = request.renewed_until();
                 if let Err(denied) = request.credential.check_renewed(renewed_until, grace, now) {
                     request.close(CloseReason::Denied(denied));
+                }
+            }
+        }
+    }
+
+    /// Closes the shells that were opened without a recording, and that `recording` applies to.
+    pub(super) fn close_unrecorded(&self, recording: &Recording) {
+        for user in self.active_users() {
+            for request in lock(&user.groups).iter().flat_map(|group| &group.requests) {
+                if let Some(namespace) = request.unrecorded_namespace.get()
+                    && recording.applies_to(&request.credential, namespace.as_deref())
+                {
+                    request.close(CloseReason::Denied(AccessDenied::RecordingRequired));
                 }
             }
         }
@@ -386,6 +403,13 @@ impl Registration {
         if !is_small(request.body()) {
             self.upload.get_or_init(|| Upload::of(request));
         }
+    }
+
+    /// Notes that the request is a shell that is not recorded. `namespace` is `None` if the path
+    /// does not show it.
+    pub(super) fn mark_unrecorded(&self, namespace: Option<&str>) {
+        self.unrecorded_namespace
+            .get_or_init(|| namespace.map(str::to_owned));
     }
 
     /// Records that the API server has responded. From now on, the request can be stopped only by

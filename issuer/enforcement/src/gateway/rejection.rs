@@ -61,6 +61,8 @@ impl From<AccessDenied> for Rejection {
             | AccessDenied::BrowsersDisabled
             | AccessDenied::RoleUnavailable
             | AccessDenied::ProviderRemoved
+            | AccessDenied::ClientRemoved
+            | AccessDenied::RecordingRequired
             | AccessDenied::SessionExpired
             | AccessDenied::LostPermissions
             | AccessDenied::NotRenewed

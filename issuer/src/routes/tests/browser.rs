@@ -4,7 +4,7 @@
 use gatepass_api::revocation::Target;
 use gatepass_core::audit_context::AuditContext;
 use gatepass_core::flows::browser_login::BrowserLogin;
-use gatepass_core::flows::credential::{GatewayCredential, ProofKind};
+use gatepass_core::flows::credential::{AccessDenied, GatewayCredential, ProofKind};
 use gatepass_core::refusal::Refusal;
 use gatepass_core::token::csr::VerifiedCsr;
 use gatepass_core::token::id_token;
@@ -90,6 +90,21 @@ async fn browser_credential(
         .cluster
         .authenticate_token(&token)
         .unwrap()
+}
+
+#[tokio::test]
+async fn cookie_is_valid_only_while_its_client_is_configured() {
+    let issuer = issuer();
+    let cookie = browser_credential(&issuer, "one", json!({}), None).await;
+    let authorize = || {
+        let cluster = &issuer.app.config.load().cluster;
+        cluster.authorize(&cookie, &issuer.app.revocations, NOW)
+    };
+    assert_eq!(authorize(), Ok(()));
+
+    issuer.reload(|yaml| yaml.replace("clientId: browsers", "clientId: another"));
+
+    assert_eq!(authorize(), Err(AccessDenied::ClientRemoved));
 }
 
 #[tokio::test]

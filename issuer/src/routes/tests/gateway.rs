@@ -16,6 +16,7 @@ mod queued_input;
 mod recording;
 mod records;
 mod refusals;
+mod reloads;
 mod renewals;
 mod revocations;
 mod shared_connection;

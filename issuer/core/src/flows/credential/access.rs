@@ -37,6 +37,14 @@ pub enum AccessDenied {
     RoleUnavailable,
     #[error("the identity provider that you logged in with is no longer trusted; log in again")]
     ProviderRemoved,
+    #[error(
+        "the OIDC client that you logged in with is no longer trusted; run `kubectl gatepass \
+         setup` again"
+    )]
+    ClientRemoved,
+    /// A reload has turned on recording for a shell that was already open.
+    #[error("this shell must now be recorded; open a new one")]
+    RecordingRequired,
     #[error("your session has expired; log in again")]
     SessionExpired,
     /// See [`GatewayCredential::has_lost_permissions`].
@@ -89,7 +97,9 @@ impl AccessDenied {
             Self::Credential(_)
             | Self::BearerTokensDisabled
             | Self::BrowsersDisabled
-            | Self::ProviderRemoved => "no-longer-trusted",
+            | Self::ProviderRemoved
+            | Self::ClientRemoved
+            | Self::RecordingRequired => "no-longer-trusted",
             Self::RevocationsUnknown(_) => "revocations-unavailable",
         }
     }
@@ -186,6 +196,11 @@ impl Cluster {
 
         if !self.providers().any(|provider| provider == login.provider) {
             return Err(AccessDenied::ProviderRemoved);
+        }
+        if let Some(client) = &login.client
+            && !self.has_client(&login.provider, client)
+        {
+            return Err(AccessDenied::ClientRemoved);
         }
 
         if now >= login.login_time + self.lifetimes.session {

@@ -39,6 +39,7 @@ pub const PLACEHOLDER_NAME: &str = "gatepass:lent";
 #[serde(rename_all = "camelCase")]
 struct IssuanceContext {
     provider: String,
+    client: Option<String>,
     bound: bool,
     is_workload: bool,
     extra: BTreeMap<String, Vec<String>>,
@@ -138,6 +139,7 @@ impl Cluster {
         let ids = CredentialIds::new(der);
         let claims = GatewayClaims {
             provider: context.provider,
+            client: context.client,
             identity: Identity {
                 username: subject.username.to_owned(),
                 uid: subject.uid.to_owned(),
@@ -167,6 +169,7 @@ impl ApprovedCertificate {
 
         let context = IssuanceContext {
             provider: self.provider().to_owned(),
+            client: Some(self.client.clone()),
             bound: self.is_bound(),
             is_workload: self.is_workload(),
             extra: self.identity().extra().clone(),

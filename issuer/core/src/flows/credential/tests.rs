@@ -143,6 +143,23 @@ fn unscoped_token(fixture: &Fixture) -> String {
     signed_token(fixture, &fixture.cluster, &[(CONTEXT_OID, &context, false)])
 }
 
+/// Version 0.9.0 does not name the client.
+#[test]
+fn reads_issuance_context_with_and_without_client() {
+    let fixture = fixture();
+    let with_client = r#"{"provider":"https://idp.test","client":"gatepass","bound":true,
+        "isWorkload":false,"extra":{},"issued":1790000000,"claimsTime":1790000000,"lent":null}"#;
+
+    for (context, expected) in [
+        (with_client, Some("gatepass")),
+        (&context_json(json!(null)), None),
+    ] {
+        let token = signed_token(&fixture, &fixture.cluster, &[(CONTEXT_OID, context, false)]);
+        let credential = fixture.cluster.authenticate_token(&token).unwrap();
+        assert_eq!(credential.login().unwrap().client.as_deref(), expected);
+    }
+}
+
 #[test]
 fn authenticates_certificate_as_token() {
     let local = fixture();

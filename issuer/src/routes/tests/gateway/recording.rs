@@ -15,11 +15,11 @@ const WEBSOCKET: (&str, &str) = ("upgrade", "websocket");
 const SPDY: (&str, &str) = ("upgrade", "SPDY/3.1");
 
 /// A temporary directory that contains the decryption key in `key` and the recordings in `store`.
-struct Recordings(tempfile::TempDir);
+pub(super) struct Recordings(tempfile::TempDir);
 
 impl Recordings {
     /// Enables session recording. `changes` is merged into the recording configuration.
-    fn enable(fixture: &GatewayFixture, changes: &Value) -> Self {
+    pub(super) fn enable(fixture: &GatewayFixture, changes: &Value) -> Self {
         let (dir, key) = (tempfile::tempdir().unwrap(), age::pq::Identity::generate());
         std::fs::write(dir.path().join("key"), key.to_string().expose_secret()).unwrap();
         let mut section = json!({"storage": "store", "recipients": [key.to_public().to_string()]});
