@@ -113,6 +113,9 @@ pub enum Command {
     /// auditor's private key, but no configuration and no access to the cluster.
     #[command(subcommand)]
     Recordings(Box<RecordingsCommand>),
+    /// Wait until every replica has loaded a configuration file. The Helm chart runs this.
+    #[command(hide = true)]
+    WaitForReload(WaitForReloadArgs),
 }
 
 /// The `--config` option, which several commands share.
@@ -140,6 +143,29 @@ pub struct RotateArgs {
     /// behind, and the rotation continues.
     #[arg(long, value_name = "SECONDS", default_value_t = 120)]
     pub timeout: u64,
+}
+
+/// Options of `wait-for-reload`.
+#[derive(Debug, Args)]
+pub struct WaitForReloadArgs {
+    /// A name that resolves to the replicas, and the port of their `listen.healthAddress`.
+    #[arg(long, value_name = "HOST:PORT")]
+    pub address: String,
+    /// The minimum number of replicas.
+    #[arg(long, value_name = "NUMBER")]
+    pub replicas: usize,
+    /// The SHA-256 digest of the configuration file, in hexadecimal.
+    #[arg(long, value_name = "DIGEST")]
+    pub digest: String,
+    /// How long the replicas may refuse the file. A file that it refers to may arrive later.
+    #[arg(long, value_name = "SECONDS")]
+    pub refusal_timeout: u64,
+    /// How long to wait in total. The default is below Helm's timeout, so that Helm shows the cause.
+    #[arg(long, value_name = "SECONDS", default_value_t = 240)]
+    pub timeout: u64,
+    /// The command that shows the replicas' log, which an error suggests.
+    #[arg(long, value_name = "COMMAND")]
+    pub log_command: String,
 }
 
 fn algorithm_parser() -> impl TypedValueParser<Value = KeyAlgorithm> {

@@ -5,6 +5,7 @@
 //! - [`init`] writes an initial configuration with its keys.
 //! - [`check`] probes the services that logins depend on.
 //! - `rotate` starts a key rotation, and waits for the replicas.
+//! - `wait_for_reload` waits until the replicas have loaded a configuration.
 //! - `whois` previews the mapped username and groups.
 //! - `fleet_entry` prints the cluster's entry for a fleet file.
 //! - [`gatepass_recordings`] lists, replays and exports recorded sessions.
@@ -15,6 +16,7 @@ pub mod init;
 mod missing_cas;
 mod rotate;
 mod serve;
+mod wait_for_reload;
 pub(crate) mod whois;
 
 use std::io::{self, BufWriter, IsTerminal as _, Write};
@@ -29,6 +31,7 @@ use gatepass_recordings::{Console, RecordingsCommand, RecordingsError};
 use gatepass_terminal::{Screen, Tone};
 use init::InitError;
 use tokio::runtime::Runtime;
+use wait_for_reload::{WaitError, wait_for_reload};
 use whois::WhoisError;
 
 use crate::ca::keys::secret::SecretError;
@@ -80,6 +83,8 @@ pub enum CommandError {
     #[error(transparent)]
     Rotation(#[from] RotationError),
     #[error(transparent)]
+    Wait(#[from] WaitError),
+    #[error(transparent)]
     Whois(#[from] WhoisError),
     #[error(transparent)]
     FleetEntry(#[from] FleetEntryError),
@@ -105,6 +110,10 @@ pub fn run(
         }
         Command::Check { from, online } => run_check(&from.config, online, Arc::new(clock.clone())),
         Command::Rotate(args) => new_runtime()?.block_on(rotate::rotate(&args, clock())),
+        Command::WaitForReload(args) => {
+            new_runtime()?.block_on(wait_for_reload(&args))?;
+            write_stdout(b"Every replica has loaded the configuration.\n")
+        }
         Command::Whois { from, file, idp } => {
             run_whois(&from.config, file.as_deref(), idp.as_deref())
         }

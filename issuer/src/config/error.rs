@@ -11,12 +11,17 @@ use serde_path_to_error::Segment;
 pub struct ConfigError {
     pub file: PathBuf,
     pub problem: InvalidSetting,
+    /// The digest of the file's text, if it was read but did not yield a configuration.
+    pub(super) digest: Option<String>,
 }
 
 impl ConfigError {
     pub(crate) fn new(file: &Path, problem: InvalidSetting) -> Self {
-        let file = file.to_owned();
-        Self { file, problem }
+        Self {
+            file: file.to_owned(),
+            problem,
+            digest: None,
+        }
     }
 }
 

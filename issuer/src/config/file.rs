@@ -40,6 +40,9 @@ pub struct Configuration {
     /// The path that this configuration was read from.
     #[serde(skip)]
     pub file: PathBuf,
+    /// The SHA-256 digest of that file's text, in hexadecimal.
+    #[serde(skip)]
+    pub digest: String,
     /// The state of a key rotation. Its text is empty if there is none.
     #[serde(skip)]
     pub rotation: File,
@@ -478,9 +481,19 @@ impl Configuration {
     /// Returns the changed keys whose new values take effect only after a restart, because they
     /// configure sockets, files and clients that are set up once.
     pub fn keys_needing_restart(&self, new: &Self) -> Vec<&'static str> {
+        self.compare_restart_keys(new)
+            .into_iter()
+            .filter_map(|(key, differs)| differs.then_some(key))
+            .collect()
+    }
+
+    /// Returns each key that a reload cannot change, and whether `new` changes it. The chart has
+    /// the same list in `restart-keys.yaml`.
+    pub(super) fn compare_restart_keys(&self, new: &Self) -> Vec<(&'static str, bool)> {
         let webhook_address =
             |config: &Self| config.webhooks.as_ref().map(|webhooks| webhooks.address);
-        [
+        vec![
+            ("cluster.id", self.cluster.id != new.cluster.id),
             ("listen.address", self.listen.address != new.listen.address),
             (
                 "listen.healthAddress",
@@ -500,8 +513,5 @@ impl Configuration {
             ),
             ("limits", self.limits != new.limits),
         ]
-        .into_iter()
-        .filter_map(|(key, differs)| differs.then_some(key))
-        .collect()
     }
 }

@@ -15,7 +15,7 @@ use arc_swap::ArcSwap;
 use gatepass_core::timestamp::Timestamp;
 use gatepass_enforcement::clock::Clock;
 use gatepass_transport::server::SharedListenerConfig;
-use serde::{Serialize, Serializer};
+use serde::{Deserialize, Serialize, Serializer};
 use tokio::signal::unix::Signal;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
@@ -48,6 +48,27 @@ pub struct ConfigurationStatus {
     pub refused: bool,
     /// Keys whose new value takes effect only after a restart.
     pub needs_restart: Vec<&'static str>,
+    #[serde(flatten)]
+    pub digests: Digests,
+}
+
+/// Which versions of the configuration file a replica has read: see [`Configuration::digest`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+pub struct Digests {
+    #[serde(rename = "digest")]
+    pub active: String,
+    /// The digest of the file on disk, while it is rejected.
+    #[serde(rename = "refusedDigest")]
+    pub refused: Option<String>,
+}
+
+impl Digests {
+    fn of_active(configuration: &Configuration) -> Self {
+        Self {
+            active: configuration.digest.clone(),
+            refused: None,
+        }
+    }
 }
 
 fn as_rfc3339<S: Serializer>(time: &Timestamp, serializer: S) -> Result<S::Ok, S::Error> {
@@ -85,6 +106,7 @@ impl ReloadTargets {
                 loaded_at: clock(),
                 refused: false,
                 needs_restart: Vec::new(),
+                digests: Digests::of_active(&startup),
             })),
             validities: config.serving_validities(),
             tls: share(&config.tls),
@@ -175,12 +197,19 @@ impl Reloader {
         // A rejection is logged once, and again on each SIGHUP. The configuration is retried every
         // time, because a certificate may have become valid since.
         let is_already_logged = self.is_rejected && !is_sighup;
+        let digest = match &read_result {
+            Ok(configuration) => Some(configuration.digest.clone()),
+            Err(error) => error.digest.clone(),
+        };
         let result = read_result.and_then(|new| self.activate(new, is_sighup, now));
         self.is_rejected = result.is_err();
         if let Err(error) = result
             && !is_already_logged
         {
-            self.update_status(|status| status.refused = true);
+            self.update_status(|status| {
+                status.refused = true;
+                status.digests.refused = digest;
+            });
             tracing::error!(%error, "reload failed: the previous configuration stays active");
         }
 
@@ -197,7 +226,10 @@ impl Reloader {
         now: Timestamp,
     ) -> Result<(), ConfigError> {
         if new == self.active {
-            self.update_status(|status| status.refused = false);
+            self.update_status(|status| {
+                status.refused = false;
+                status.digests.refused = None;
+            });
             if is_sighup {
                 tracing::info!("reload requested: nothing has changed");
             }
@@ -257,6 +289,7 @@ impl Reloader {
                 loaded_at: now,
                 refused: false,
                 needs_restart,
+                digests: Digests::of_active(&self.active),
             }
         });
 

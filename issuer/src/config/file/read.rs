@@ -2,6 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
+use aws_lc_rs::digest::{SHA256, digest};
+use data_encoding::HEXLOWER;
 use gatepass_escape::yaml::{note_no_break_space, quote_go_strings};
 use serde_saphyr::UserMessageFormatter;
 
@@ -22,18 +24,28 @@ impl Configuration {
         file: &Path,
         parse: impl Fn(&str) -> Result<Self, InvalidSetting>,
     ) -> Result<Self, ConfigError> {
-        let read = || {
-            let mut config_file = File::from(file.to_owned());
-            // The surrounding error already names the file.
-            config_file
-                .read(Path::new(""), FileKind::Text)
-                .map_err(|mut error| {
-                    error.name = "the file".into();
-                    InvalidSetting::without_key(error)
-                })?;
-            parse(&config_file.text)
-        };
-        read().map_err(|problem| ConfigError::new(file, redact_pem(problem)))
+        let reject = |problem| ConfigError::new(file, redact_pem(problem));
+
+        let mut config_file = File::from(file.to_owned());
+        // The surrounding error already names the file.
+        config_file
+            .read(Path::new(""), FileKind::Text)
+            .map_err(|mut error| {
+                error.name = "the file".into();
+                reject(InvalidSetting::without_key(error))
+            })?;
+
+        let digest = HEXLOWER.encode(digest(&SHA256, config_file.text.as_bytes()).as_ref());
+        match parse(&config_file.text) {
+            Ok(configuration) => Ok(Self {
+                digest,
+                ..configuration
+            }),
+            Err(problem) => Err(ConfigError {
+                digest: Some(digest),
+                ..reject(problem)
+            }),
+        }
     }
 
     /// Like [`Configuration::read`], with `text` as the content of `file`.

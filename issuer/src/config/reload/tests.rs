@@ -1,5 +1,6 @@
 //! Runs the reloader one read at a time against real files that change between reads.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -189,6 +190,52 @@ async fn clears_rejection_after_revert() {
     fixture.replace("ttl: 2h", "ttl: 10m");
     fixture.settle().await;
     assert!(!fixture.status().refused);
+}
+
+#[tokio::test]
+async fn reports_digests_of_the_active_and_the_rejected_file() {
+    let digest_on_disk = |fixture: &Fixture| {
+        let bytes = std::fs::read(fixture.path("issuer.yaml")).unwrap();
+        let digest = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, &bytes);
+        data_encoding::HEXLOWER.encode(digest.as_ref())
+    };
+    let mut fixture = Fixture::new();
+    let mut active = digest_on_disk(&fixture);
+    assert_eq!(fixture.status().digests.active, active);
+
+    for (old, new, is_valid) in [
+        // Two files with the same error, which parsing finds.
+        ("ttl: 10m", "ttl: 2h", false),
+        ("maxAge: 12h", "maxAge: 12h # changed", false),
+        ("ttl: 2h", "ttl: 10m", true),
+        // An error that only building the configuration finds, and its rollback.
+        ("apiVersion:", "web: {}\napiVersion:", false),
+        ("web: {}\n", "", true),
+    ] {
+        fixture.replace(old, new);
+        fixture.settle().await;
+
+        let refused = (!is_valid).then(|| digest_on_disk(&fixture));
+        if is_valid {
+            active = digest_on_disk(&fixture);
+        }
+        let digests = fixture.status().digests;
+        assert_eq!((&digests.active, digests.refused), (&active, refused));
+    }
+}
+
+#[tokio::test]
+async fn chart_lists_the_keys_that_need_a_restart() {
+    let file = include_str!("../../../../deploy/chart/restart-keys.yaml");
+    let in_chart: BTreeMap<String, Vec<String>> = serde_saphyr::from_str(file).unwrap();
+    let configuration = Fixture::new().reloader.active;
+
+    let in_issuer = configuration.compare_restart_keys(&configuration);
+
+    assert_eq!(
+        BTreeSet::from_iter(in_chart.keys().map(String::as_str)),
+        BTreeSet::from_iter(in_issuer.into_iter().map(|(key, _)| key))
+    );
 }
 
 #[tokio::test]

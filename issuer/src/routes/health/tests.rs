@@ -36,6 +36,7 @@ fn start_replica(mode: Mode) -> Replica {
             loaded_at: NOW,
             refused: false,
             needs_restart: Vec::new(),
+            digests: Default::default(),
         })),
         revocations,
         metrics: Arc::default(),
