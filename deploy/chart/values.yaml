@@ -1,5 +1,5 @@
 # The HTTPS URL at which users reach Gatepass (required). Its host must resolve to the Service or route below. If you change it,
-# clients treat it as a different cluster.
+# clients treat it as a different cluster. A change replaces the pods.
 # url: https://gatepass.example.com
 # The cluster's display name. Defaults to the host of `url`.
 name: ""
@@ -27,7 +27,7 @@ idp:
   # groupsExpression: claims.realm_access.roles
   # Claims that an ID token must have, with exactly these string values, as with the API server's `--oidc-required-claim`.
   # requiredClaims: {hd: example.com}
-  # The HTTP proxy for reaching the identity provider, such as http://proxy.example.com:3128.
+  # The HTTP proxy for reaching the identity provider, such as http://proxy.example.com:3128. A change replaces the pods.
   proxy: ""
   # PEM CA certificates to trust for the identity provider. Defaults to the public CAs.
   # ca: |
@@ -45,7 +45,7 @@ idp:
   # The maximum age of an ID token, from 1m to 24h. Defaults to 10m. See docs/revocation.md#how-long-access-lasts.
   # maxTokenAge: 1m
 
-# The issuer's image. A complete reference also works: `image: registry.example.com/gatepass-issuer:0.10.0`.
+# The issuer's image. A complete reference also works: `image: registry.example.com/gatepass-issuer:0.10.0`. A change replaces the pods.
 image:
   # The image's name, with its registry. A published chart defaults to the image that was released with it, pinned by digest. The chart
   # in the source tree defaults to gatepass-issuer, which is what `make image` builds.
@@ -56,7 +56,7 @@ image:
   digest: ""
   # Always, IfNotPresent or Never. By default, Kubernetes derives the policy from the tag.
   pullPolicy: ""
-# Secrets for pulling images from a private registry.
+# Secrets for pulling images from a private registry. A change replaces the pods.
 imagePullSecrets: []
 
 # The Service that users or a proxy connect to. See docs/exposing-the-gateway.md.
@@ -84,6 +84,7 @@ service:
 
 # Any other issuer configuration, such as the lifetimes of certificates and sessions: {certificate: {ttl: 10m}, session: {maxAge: 12h}}.
 # It overrides what the chart generates, and its lists replace the chart's. See docs/reference/configuration.md.
+# A change replaces the pods if that page says that the key requires a restart.
 config: {}
 
 gateway:
@@ -92,12 +93,13 @@ gateway:
   bearerTokens: "off"
   streams:
     # Close a user's shells and watches within minutes after the account is disabled at the identity provider. Set this to false only if
-    # the provider gives no refresh tokens, or if users' keys need a touch. See docs/revocation.md.
+    # the provider gives no refresh tokens, or if users' keys need a touch. See docs/revocation.md. A change replaces the pods.
     requireRenewal: true
-    # How long a stream outlives its session's newest credential, from 30s to 1h.
+    # How long a stream outlives its session's newest credential, from 30s to 1h. A change replaces the pods.
     renewalGrace: 2m
 
 # Direct mode: kubectl connects to the API server at this URL instead of the gateway. Requires API server flags. See docs/direct-mode.md.
+# A change replaces the pods.
 apiServer: ""
 
 # More identity providers, such as a CI platform, which the chart appends to `authentication.jwt`. See docs/ci.md.
@@ -138,46 +140,50 @@ breakGlassService:
 replicas: 2
 # The issuer container's resources. There is no CPU limit, because it would throttle the issuer even on an idle node. With this memory
 # limit, a replica survives 4000 busy watches whose clients stop reading at once: see docs/performance.md#memory-under-overload.
+# A change replaces the pods.
 resources:
   requests: {cpu: 50m, memory: 64Mi}
   limits: {memory: 1Gi}
 # Labels that a node must have to run the pods. Unless they name an operating system, the chart adds `kubernetes.io/os: linux`.
+# A change replaces the pods.
 nodeSelector: {}
-# Taints that the pods tolerate.
+# Taints that the pods tolerate. A change replaces the pods.
 tolerations: []
-# The pods' node affinity, pod affinity and pod anti-affinity.
+# The pods' node affinity, pod affinity and pod anti-affinity. A change replaces the pods.
 affinity: {}
 # Replaces the default constraints, which spread the pods over nodes and zones. `labelSelector` defaults to the issuer's pods.
+# A change replaces the pods.
 topologySpreadConstraints: []
 # Entries for the pods' /etc/hosts, such as [{ip: 10.96.0.20, hostnames: [idp.example.com]}]. Use this if the identity provider runs in
-# the cluster, and pods can reach only its Service.
+# the cluster, and pods can reach only its Service. A change replaces the pods.
 hostAliases: []
-# The pods' PriorityClass. Defaults to global.priorityClassName, or to the class that priority.enabled creates.
+# The pods' PriorityClass. Defaults to global.priorityClassName, or to the class that priority.enabled creates. A change replaces the pods.
 priorityClassName: ""
 # Keeps the issuer working in a busy cluster. See docs/helm-chart.md#give-the-issuer-priority.
 priority:
   # Creates a priority level and FlowSchemas for the issuer's own requests, and a PriorityClass unless priorityClassName names one.
+  # A change replaces the pods.
   enabled: false
-# Labels for all objects, including the pods. They are added to global.commonLabels.
+# Labels for all objects, including the pods. They are added to global.commonLabels. A change replaces the pods.
 commonLabels: {}
-# Labels for the pods.
+# Labels for the pods. A change replaces the pods.
 podLabels: {}
-# Annotations for the pods.
+# Annotations for the pods. A change replaces the pods.
 podAnnotations: {}
-# Environment variables for the issuer container, such as [{name: AWS_REGION, value: eu-west-1}].
+# Environment variables for the issuer container, such as [{name: AWS_REGION, value: eu-west-1}]. A change replaces the pods.
 extraEnv: []
-# Volumes for the pods, such as a ConfigMap with a file that `config` refers to.
+# Volumes for the pods, such as a ConfigMap with a file that `config` refers to. A change replaces the pods.
 extraVolumes: []
-# The issuer container's volume mounts for extraVolumes.
+# The issuer container's volume mounts for extraVolumes. A change replaces the pods.
 extraVolumeMounts: []
 # The number of seconds for which a terminating pod keeps accepting connections, so that load balancers can deregister it. 0 selects the
-# default: 5, or 180 behind an AWS load balancer with the target type `ip`.
+# default: 5, or 180 behind an AWS load balancer with the target type `ip`. A change replaces the pods.
 preStopSeconds: 0
 
 # A webhook that receives notifications of sudo requests and break-glass use. See docs/notifications.md.
 notifications:
   # The name of a Secret that contains the webhook's URL under the key `url`. The format `json` also needs the key `signingKey`. If the
-  # name is empty, no notifications are sent.
+  # name is empty, no notifications are sent. A change replaces the pods.
   secret: ""
   # The message format: slack, teams or json.
   format: slack
@@ -250,6 +256,7 @@ proxyProtocol:
   trustedProxies: []
 
 # A proxy that terminates TLS in front of the issuer. It sees every bearer token and cookie, and break-glass does not work through it.
+# Turning it on or off can replace the pods.
 terminatingProxy:
   # The addresses or CIDRs of every proxy between clients and the issuer. The issuer accepts X-Forwarded-For only from them. If you list
   # the pod network, use `networkPolicy.ingress` to block connections from other pods.
@@ -262,11 +269,11 @@ terminatingProxy:
 # The issuer's serving certificate. By default, the issuer uses its own private CA, which users verify by its hash. Behind a proxy that
 # terminates TLS, only the proxy sees this certificate. The proxy can read the CA from the Secret or the ConfigMap RELEASE-backend-ca.
 tls:
-  # The name of a Secret with tls.crt and tls.key.
+  # The name of a Secret with tls.crt and tls.key. A change replaces the pods.
   secret: ""
   # A cert-manager issuer to use instead, such as {kind: ClusterIssuer, name: letsencrypt}. An ACME issuer needs a DNS-01 solver, because
   # the Service has no port 80. The pods do not start until the certificate exists. The certificate has no common name, so use
-  # `tls.secret` if your CA requires one, as Vault does by default.
+  # `tls.secret` if your CA requires one, as Vault does by default. Setting or removing it replaces the pods.
   issuerRef: {}
   # The `privateKey` of cert-manager's Certificate, such as {algorithm: ECDSA, size: 384, rotationPolicy: Always}. By default, cert-manager
   # generates an RSA-2048 key. A change reissues the certificate.
@@ -274,19 +281,20 @@ tls:
   # The PEM CA of the serving certificate, if that CA is private. Users and break-glass kits pin it, so it must keep its key for years.
   # With cert-manager's defaults, a CA gets a new key after 60 days, which locks every user out. A CA that is renewed with the same key
   # does so too when its first certificate expires, unless users have repeated `setup`. See docs/helm-chart.md.
+  # Behind a proxy that terminates TLS, setting or removing it replaces the pods.
   ca: ""
 
 # The web dashboard. See docs/dashboard.md. It requires `tls` or `terminatingProxy`, and an additional redirect URI at the identity provider.
 web:
-  # Whether to serve the dashboard, the active-users page and the approval page.
+  # Whether to serve the dashboard, the active-users page and the approval page. A change replaces the pods.
   enabled: false
-  # Headlamp's image. Only its static files are used.
+  # Headlamp's image. Only its static files are used. A change replaces the pods.
   image: ghcr.io/headlamp-k8s/headlamp:v0.45.0
-  # Replaces the resources of the init container that copies Headlamp's static files.
+  # Replaces the resources of the init container that copies Headlamp's static files. A change replaces the pods.
   resources: {}
   # A separate OAuth client for browsers. Defaults to idp.clientId.
   # clientId: gatepass-web
-  # The name of a Secret that contains the OAuth client secret under the key `secret`.
+  # The name of a Secret that contains the OAuth client secret under the key `secret`. A change replaces the pods.
   # clientSecret: gatepass-web
 
 # Scheduled key rotation. It needs the gateway, and cannot be combined with `signer`.
@@ -295,6 +303,7 @@ keyRotation:
   interval: ""
 
 # Keeps the CA key in an HSM or key service instead of a Secret. See docs/keys.md. Set at most one of agent, vault and aws.
+# A change replaces the pods, except for `switchedAt`.
 signer: {}
   # A key in an HSM, reached through a sidecar that runs ssh-agent with a PKCS#11 module.
   # agent: {image: registry.example.com/hsm-agent:1, module: /usr/lib/libhsm.so, pinSecret: hsm-pin, resources: {}}
@@ -313,9 +322,10 @@ recording: {}
   # The bucket: s3://BUCKET/PREFIX?region=REGION, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX?account_name=ACCOUNT.
   # storage: s3://example-recordings/prod?region=eu-west-1
   # The name of a Secret with environment variables for the bucket, such as AWS_ACCESS_KEY_ID. Without it, the issuer uses the cloud's
-  # workload identity.
+  # workload identity. A change replaces the pods.
   # credentialsSecret: recordings
   # The name of a PersistentVolumeClaim to use instead of a bucket. With several replicas, it must be ReadWriteMany.
+  # A change replaces the pods.
   # existingClaim: recordings
   # Records only the shells that match one of these conditions. By default, every `exec` and `attach` in a pod is recorded.
   # only: {sudo: true, breakGlass: true, namespaces: [payments]}
@@ -324,7 +334,7 @@ recording: {}
   # The maximum amount of input and output that is recorded per session. Defaults to 256Mi.
   # maxSize: 1Gi
 
-# Certificates for mutual TLS between pods. See docs/pod-certificates.md.
+# Certificates for mutual TLS between pods. See docs/pod-certificates.md. A change replaces the pods.
 podCertificates: false
 
 # Whether the issuer gets the narrower impersonation permissions of Kubernetes 1.36. By default Helm detects it from the cluster. Set it for
@@ -336,5 +346,5 @@ monitoring: false
 # Labels for the PodMonitor and PrometheusRule. For kube-prometheus-stack, use {release: ITS_RELEASE_NAME}.
 monitoringLabels: {}
 
-# Values that a parent chart shares. This chart reads global.commonLabels and global.priorityClassName.
+# Values that a parent chart shares. This chart reads global.commonLabels and global.priorityClassName. A change replaces the pods.
 # global: {}

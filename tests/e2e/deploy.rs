@@ -15,6 +15,7 @@ mod packages;
 mod playground;
 mod recording;
 mod release;
+mod reload;
 mod rotation;
 mod routes;
 mod trial;

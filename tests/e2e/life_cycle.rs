@@ -102,11 +102,10 @@ fn block_a_user(installation: &Installation) {
 fn upgrade_with_an_invalid_expression(installation: &Installation) {
     installation
         .edit_values(|values| values["idp"]["groupsExpression"] = "claims.groups.map(".into());
-    let upgrade = upgrade_commands().replace("helm upgrade", "helm upgrade --timeout 5s");
     for _ in 0..2 {
         installation
-            .try_run(&upgrade)
-            .expect_refused(&["UPGRADE FAILED"]);
+            .try_run(&upgrade_commands())
+            .expect_refused(&["UPGRADE FAILED", "has been rolled back"]);
     }
 
     // As after a reboot, every pod starts from what the cluster has stored.

@@ -1,3 +1,7 @@
+{{- $files := dict }}
+{{- range $position, $entry := .Values.breakGlass }}{{ $_ := set $files (printf "break-glass-%d.kit" $position) $entry.kit }}{{ end }}
+{{- with .Values.tls.ca }}{{ $_ := set $files "serving-ca.crt" . }}{{ end }}
+{{- with (.Values.terminatingProxy).publicCA }}{{ $_ := set $files "public-ca.crt" . }}{{ end -}}
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -7,14 +11,12 @@ metadata:
 data:
   issuer.yaml: |
     {{- include "gatepass.config" . | nindent 4 }}
-  {{- range $position, $entry := .Values.breakGlass }}
-  break-glass-{{ $position }}.kit: {{ $entry.kit | quote }}
-  {{- end }}
-  {{- with .Values.tls.ca }}
-  serving-ca.crt: {{ . | quote }}
-  {{- end }}
-  {{- with (.Values.terminatingProxy).publicCA }}
-  public-ca.crt: {{ . | quote }}
+    {{- /* Replicas report only the digest of issuer.yaml, so it must change with the files that it refers to. */}}
+    {{- with $files }}
+    # The checksum of the other files: {{ toJson . | sha256sum }}
+    {{- end }}
+  {{- range $name, $text := $files }}
+  {{ $name }}: {{ $text | quote }}
   {{- end }}
   {{- if (.Values.signer).agent }}
   agent.sh: |

@@ -1,10 +1,5 @@
-{{- $config := include "gatepass.config" . | fromYaml }}
 {{- $web := .Values.web | default dict }}
-{{- $signer := omit (.Values.signer | default dict) "switchedAt" }}
 {{- $storage := (.Values.recording).storage | default "" }}
-{{- $pullPolicy := "" }}
-{{- if kindIs "map" .Values.image }}{{ $pullPolicy = .Values.image.pullPolicy }}{{ end }}
-{{- $preStop := .Values.preStopSeconds | default (include "gatepass.awsIpTargets" . | empty | ternary 5 180) | int }}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -27,8 +22,8 @@ spec:
       {{- /* Opt out of service meshes: the NetworkPolicy would block a mesh's control plane, and the issuer terminates TLS itself. */}}
       {{- $noIstio := dict "sidecar.istio.io/inject" "false" "istio.io/dataplane-mode" "none" }}
       {{- $noLinkerd := dict "linkerd.io/inject" "disabled" }}
-      {{- /* Restart the pods when the configuration changes, because the issuer cannot reload every setting. */}}
-      {{- $required := dict "checksum/config" (include (print $.Template.BasePath "/config.yaml") . | sha256sum) }}
+      {{- /* The issuer reloads the rest of its configuration, so that open shells stay open. */}}
+      {{- $required := dict "checksum/restart" (include "gatepass.restartChecksum" .) }}
       {{- if $web.enabled }}
       {{- /* Stop EKS from mounting AWS credentials into the Headlamp init container, which could use them to sign with the CA key. */}}
       {{- $skip := "eks.amazonaws.com/skip-containers" }}
@@ -41,7 +36,16 @@ spec:
       {{- end }}
       labels: {{- include "gatepass.labelsWith" (list . $noIstio .Values.podLabels) | nindent 8 }}
       annotations: {{- include "gatepass.stringMap" (list $noLinkerd .Values.podAnnotations $required) | nindent 8 }}
-    spec:
+    spec: {{- include "gatepass.podSpec" . }}
+
+{{- define "gatepass.podSpec" }}
+{{- $config := include "gatepass.config" . | fromYaml }}
+{{- $web := .Values.web | default dict }}
+{{- $signer := omit (.Values.signer | default dict) "switchedAt" }}
+{{- $storage := (.Values.recording).storage | default "" }}
+{{- $pullPolicy := "" }}
+{{- if kindIs "map" .Values.image }}{{ $pullPolicy = .Values.image.pullPolicy }}{{ end }}
+{{- $preStop := .Values.preStopSeconds | default (include "gatepass.awsIpTargets" . | empty | ternary 5 180) | int }}
       serviceAccountName: {{ .Release.Name | quote }}
       automountServiceAccountToken: true
       enableServiceLinks: false
@@ -324,3 +328,4 @@ spec:
       {{- range .Values.extraVolumes }}
       - {{ toJson . }}
       {{- end }}
+{{- end }}

@@ -58,7 +58,14 @@ spec:
     - port: webhooks
       protocol: TCP
   {{- end }}
-  # The health port is open only to Prometheus, and only with `monitoring`. Kubelet probes need no rule: a node can always reach its pods.
+  # The health port is open only to the Job that waits for a reload and, with `monitoring`, to Prometheus. Kubelet probes need no rule: a
+  # node can always reach its pods.
+  - ports:
+    - port: health
+      protocol: TCP
+    from:
+    - podSelector:
+        matchLabels: {{- include "gatepass.reloadSelector" . | nindent 10 }}
   {{- $health := print "https://" $config.listen.healthAddress | include "gatepass.port" }}
   {{- if and .Values.monitoring (not (or (has "health" $named) (has $health $named))) }}
   - ports:
@@ -78,15 +85,7 @@ spec:
     - port: {{ print "https://" $config.listen.address | include "gatepass.port" }}
       protocol: TCP
   {{- else }}
-  # Allow DNS to any address: on GKE, and with NodeLocal DNSCache, pods query a link-local address that no selector matches. OpenShift's
-  # DNS servers listen on port 5353.
-  - ports:
-    {{- range list 53 5353 }}
-    - port: {{ . }}
-      protocol: UDP
-    - port: {{ . }}
-      protocol: TCP
-    {{- end }}
+  {{- include "gatepass.dnsRule" . | nindent 2 }}
   # The ports of API servers (16443 on MicroK8s), most identity providers, and the issuer's own pods, which `check --online` probes.
   # Policies apply to a Service's target port; `kubectl get endpointslice -n default kubernetes` shows the API server's target port.
   # This rule has no `to`: API servers and ingress controllers often use a node's address, which Cilium matches to no ipBlock or selector.
@@ -145,6 +144,28 @@ spec:
       protocol: TCP
   {{- end }}
   {{- end }}
+---
+# Lets the Job that waits for a reload find and query the replicas, also in a namespace that denies all traffic by default.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: {{ .Release.Name }}-reload
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- include "gatepass.labels" . | nindent 4 }}
+spec:
+  podSelector:
+    matchLabels: {{- include "gatepass.reloadSelector" . | nindent 6 }}
+  policyTypes: [Ingress, Egress]
+  egress:
+  - to: [{{ toJson $replicas }}]
+    ports:
+    - port: {{ $health }}
+      protocol: TCP
+  {{- with $policy.egress }}
+  {{- toYaml . | nindent 2 }}
+  {{- else }}
+  {{- include "gatepass.dnsRule" . | nindent 2 }}
+  {{- end }}
 {{- if and $podIdentity (not $policy.egress) (.Capabilities.APIVersions.Has "cilium.io/v2/CiliumNetworkPolicy") }}
 ---
 # Cilium treats traffic to the EKS Pod Identity agent as traffic to the pod's node, which no `ipBlock` matches.
@@ -163,4 +184,16 @@ spec:
     - ports:
       - {port: "80", protocol: TCP}
 {{- end }}
+{{- end }}
+
+{{- define "gatepass.dnsRule" -}}
+# Allow DNS to any address: on GKE, and with NodeLocal DNSCache, pods query a link-local address that no selector matches. OpenShift's
+# DNS servers listen on port 5353.
+- ports:
+  {{- range list 53 5353 }}
+  - port: {{ . }}
+    protocol: UDP
+  - port: {{ . }}
+    protocol: TCP
+  {{- end }}
 {{- end }}

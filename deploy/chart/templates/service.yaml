@@ -44,9 +44,8 @@ spec:
     {{- with .Values.service.nodePort }}
     nodePort: {{ . }}
     {{- end }}
-{{- if not .Values.apiServer }}
 ---
-# Resolves to all replicas, which query each other for active users.
+# Resolves to all replicas, which query each other for active users. The Job that waits for a reload finds them here too.
 apiVersion: v1
 kind: Service
 metadata:
@@ -58,4 +57,3 @@ spec:
   selector: {{- include "gatepass.selector" . | nindent 4 }}
   ports:
   - {name: https, port: 8443, targetPort: https}
-{{- end }}

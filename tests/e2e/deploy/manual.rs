@@ -24,6 +24,7 @@ const PRELUDE: &str = r#"
     for argument; do
       case $argument in
         --wait | --atomic) ;;
+        rollback) arguments+=(rollback --no-hooks) ;;
         oci://*) arguments+=("$argument" --plain-http) ;;
         *) arguments+=("$argument") ;;
       esac

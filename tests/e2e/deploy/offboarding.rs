@@ -93,7 +93,7 @@ fn shell_outlasts_an_outage_but_not_its_account_and_a_block_follows_a_rename() {
     });
 
     // The pods that saw Rena are gone before she is blocked.
-    release.helm("upgrade", &format!("{values},name=upgraded"));
+    release.helm("upgrade", &format!("{values},preStopSeconds=1"));
     release.wait_for_pods(2);
     Operator::with_kubeconfig(&DIRS.dir("operator"), &idp, node.admin_kubeconfig())
         .run(&["revoke", "--user=rena", "--block"])

@@ -411,16 +411,11 @@ fn dropped_keys_never_return() {
 fn scheduled_rotation_can_be_rolled_back_at_any_step() {
     let (release, dir) = (prepare("schedule", 30_481), DIRS.dir("schedule"));
     let old_issuer = released("gatepass-issuer");
-    release.node.load_issuer_as(
-        "gatepass-issuer:before-schedule",
-        &old_issuer,
-        &release.idp.ca_file,
-    );
+    release
+        .node
+        .load_issuer_as("gatepass-issuer:0.9.0", &old_issuer, &release.idp.ca_file);
     let values = "--wait --set replicas=1,preStopSeconds=1";
-    release.helm(
-        "install",
-        &format!("{values},image=gatepass-issuer:before-schedule"),
-    );
+    release.helm("install", &format!("{values},image=gatepass-issuer:0.9.0"));
     let sam = set_up_user(&release, "sam", &release.kubectl(CHECK));
     // By default, rcgen's certificates are valid from 1975.
     let (mut parameters, key) = (

@@ -7,6 +7,7 @@ mod ip_families;
 mod load_balancers;
 mod nulls;
 mod priority;
+mod reload;
 
 use std::fs;
 use std::path::Path;
@@ -408,11 +409,19 @@ fn network_policy_can_be_narrowed_or_disabled() {
     let narrowed_policy = render_policy(json!({"ingress": [ingress], "egress": [egress]}));
     let replicas = json!([{"podSelector": narrowed_policy["podSelector"]}]);
     let from_replicas = json!({"from": replicas, "ports": https});
+    let job = json!({"matchLabels": {
+        "app.kubernetes.io/name": "gatepass-reload",
+        "app.kubernetes.io/instance": "gatepass",
+    }});
+    let from_job = json!({
+        "from": [{"podSelector": job}],
+        "ports": [{"port": "health", "protocol": "TCP"}],
+    });
     // In direct mode, the chart adds a rule for the webhooks. If the API server could not reach
     // them, revocations would silently have no effect.
     assert_eq!(
         narrowed_policy["ingress"],
-        json!([ingress, from_replicas, {"ports": webhooks}])
+        json!([ingress, from_replicas, {"ports": webhooks}, from_job])
     );
     let to_replicas = json!({"to": replicas, "ports": [{"port": 8443, "protocol": "TCP"}]});
     assert_eq!(narrowed_policy["egress"], json!([egress, to_replicas]));
@@ -420,7 +429,7 @@ fn network_policy_can_be_narrowed_or_disabled() {
     let ingress = json!({"from": office, "ports": webhooks});
     assert_eq!(
         render_policy(json!({"ingress": [ingress]}))["ingress"],
-        json!([ingress, from_replicas])
+        json!([ingress, from_replicas, from_job])
     );
 }
 

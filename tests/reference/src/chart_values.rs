@@ -16,6 +16,8 @@ const INTRODUCTION: &str = "\
 These are the values of the [Helm chart](../../deploy/chart). The [quick start](../quick-start.md) installs it, and
 [The Helm chart](../helm-chart.md) has the settings that cluster policies, Argo CD and `helm template` need. `[]` in a name stands
 for each item of a list.
+
+Running pods [reload a changed value](../upgrades.md#what-closes-shells), unless this page says that a change replaces the pods.
 ";
 
 /// Values that the chart passes to the section of the same name in the issuer's configuration.
@@ -86,7 +88,7 @@ fn chart_values_page_is_current() {
         .filter(|entry| entry.has_row())
         .map(|entry| row(entry, &entries));
     let page = format!(
-        "{INTRODUCTION}\nThese values for the pods work as in most charts: {}.\n{}",
+        "{INTRODUCTION}\nThese values for the pods work as in most charts, and a change replaces the pods: {}.\n{}",
         code_list(STANDARD_POD_VALUES),
         table(["Value", "Type", "Default", "Description"], rows)
     );
