@@ -179,6 +179,9 @@ extraVolumeMounts: []
 # The number of seconds for which a terminating pod keeps accepting connections, so that load balancers can deregister it. 0 selects the
 # default: 5, or 180 behind an AWS load balancer with the target type `ip`. A change replaces the pods.
 preStopSeconds: 0
+# Replaces the pods for every changed value, which closes all shells, instead of running a Job that waits for their reload. Use it only if
+# that Job cannot run. A change replaces the pods.
+restartOnChange: false
 
 # A webhook that receives notifications of sudo requests and break-glass use. See docs/notifications.md.
 notifications:
@@ -194,7 +197,7 @@ notifications:
 
 # The issuer's ServiceAccount.
 serviceAccount:
-  # Annotations for the ServiceAccount, such as those for a cloud's workload identity.
+  # Annotations for the ServiceAccount, such as those for a cloud's workload identity. A change replaces the pods.
   annotations: {}
 
 # The pods' NetworkPolicy. By default, anyone can connect to the gateway, and the pods can connect only to the ports of DNS, API servers
@@ -316,6 +319,7 @@ signer: {}
   # switchedAt: "2027-01-31T09:00:00Z"
 
 # Records `kubectl exec` and `attach`. To turn it on, set `recipients` and either `storage` or `existingClaim`. See docs/session-recording.md.
+# A change of `storage` replaces the pods.
 recording: {}
   # The auditors' public keys, from age-keygen or SSH. Each can decrypt every recording.
   # recipients: [age1…]

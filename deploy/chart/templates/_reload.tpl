@@ -1,9 +1,9 @@
 {{/*
-Not empty if the image has the command `wait-for-reload`. The chart can also run the previous release's image, which lacks it. Every change
-then replaces the pods.
+Not empty if the pods reload changes. Otherwise, every change replaces them. The chart can also run the previous release's image, which lacks
+the command `wait-for-reload`.
 */}}
 {{- define "gatepass.reloads" -}}
-{{- if not (include "gatepass.image" . | regexMatch `:v?0[.]9[.][^/]*$`) }}true{{ end }}
+{{- if not (or .Values.restartOnChange (include "gatepass.image" . | regexMatch `:v?0[.]9[.][^/]*$`)) }}true{{ end }}
 {{- end }}
 
 {{/* Not empty if the release has the Job that waits for a reload. A missing number of replicas means one. */}}
@@ -27,9 +27,24 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- range $reloadable }}{{ if kindIs "map" $value }}{{ $value = omit $value . }}{{ end }}{{ end }}
 {{- $_ := set $inputs $key $value }}
 {{- end }}
+{{- /* A cloud gives a pod its workload identity only when the pod is created. */}}
+{{- $_ := set $inputs "identity" (list ((.Values.serviceAccount).annotations | default dict) ((.Values.recording).storage | default "")) }}
 {{- /* `--publish-ca` keeps the path that it has found at startup, and the sidecar reads its script once. */}}
 {{- if include "gatepass.backendCA" . }}{{ $_ := set $inputs "publishedCA" $config.listen.tls.authority }}{{ end }}
 {{- if (.Values.signer).agent }}{{ $_ := .Files.Get "agent.sh" | set $inputs "agent.sh" }}{{ end }}
 {{- if not (include "gatepass.reloads" .) }}{{ $_ := include (print .Template.BasePath "/config.yaml") . | set $inputs "files" }}{{ end }}
 {{- toJson $inputs | sha256sum }}
+{{- end }}
+
+{{/*
+While no pod is ready, a hash of the whole configuration, so that a corrected value replaces pods that cannot start. Otherwise, the hash that
+the pods already have, if any. Without a cluster, `lookup` finds nothing, and this is empty.
+*/}}
+{{- define "gatepass.repairChecksum" -}}
+{{- $live := lookup "apps/v1" "Deployment" .Release.Namespace .Release.Name }}
+{{- if and $live (not (dig "status" "readyReplicas" 0 $live)) }}
+{{- include (print .Template.BasePath "/config.yaml") . | sha256sum }}
+{{- else }}
+{{- dig "spec" "template" "metadata" "annotations" "checksum/repair" "" $live }}
+{{- end }}
 {{- end }}

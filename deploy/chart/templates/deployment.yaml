@@ -24,6 +24,7 @@ spec:
       {{- $noLinkerd := dict "linkerd.io/inject" "disabled" }}
       {{- /* The issuer reloads the rest of its configuration, so that open shells stay open. */}}
       {{- $required := dict "checksum/restart" (include "gatepass.restartChecksum" .) }}
+      {{- with include "gatepass.repairChecksum" . }}{{ $_ := set $required "checksum/repair" . }}{{ end }}
       {{- if $web.enabled }}
       {{- /* Stop EKS from mounting AWS credentials into the Headlamp init container, which could use them to sign with the CA key. */}}
       {{- $skip := "eks.amazonaws.com/skip-containers" }}

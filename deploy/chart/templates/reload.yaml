@@ -34,9 +34,11 @@ An upgrade needs no hook if no running pod outlasts it: a new pod starts with th
 {{- $_ := set $spec "restartPolicy" "Never" }}
 {{- $_ := set $spec "containers" (list $container) }}
 {{- with ($pod.spec.affinity).nodeAffinity }}{{ $_ := set $spec "affinity" (dict "nodeAffinity" .) }}{{ end }}
-{{- $labels := merge (include "gatepass.reloadSelector" . | fromYaml) $pod.metadata.labels }}
+{{- /* A sidecar would keep the Job running, so it gets none even if the issuer's pods do. */}}
+{{- $noSidecar := dict "linkerd.io/inject" "disabled" "vault.hashicorp.com/agent-inject" "false" }}
+{{- $labels := merge (include "gatepass.reloadSelector" . | fromYaml) (dict "sidecar.istio.io/inject" "false") $pod.metadata.labels }}
 {{- $noCredentials := dict "eks.amazonaws.com/skip-containers" $issuer.name "azure.workload.identity/skip-containers" $issuer.name }}
-{{- $annotations := merge $noCredentials (omit $pod.metadata.annotations "checksum/restart") }}
+{{- $annotations := merge $noCredentials $noSidecar (omit $pod.metadata.annotations "checksum/restart" "checksum/repair") }}
 {{- $template := dict "metadata" (dict "labels" $labels "annotations" $annotations) "spec" $spec }}
 # Makes Helm wait until every replica has loaded the configuration, and fail if they refuse it.
 apiVersion: batch/v1

@@ -96,6 +96,12 @@ impl Fixture {
     }
 }
 
+fn with_invalid_rule(values: &Value) -> Value {
+    let mut invalid = values.clone();
+    invalid["idp"]["groupsExpression"] = "claims.groups.map(".into();
+    invalid
+}
+
 fn change_values_beside_a_shell(helm: &Path, namespace: &'static str, port: u16) {
     let fixture = Fixture {
         release: prepare(namespace, port),
@@ -134,7 +140,24 @@ fn change_values_beside_a_shell(helm: &Path, namespace: &'static str, port: u16)
             "clients": [{"clientId": "gatepass", "parameters": {"prompt": "consent"}}],
         }],
     });
-    fixture.apply(&values).expect("the chart installs");
+
+    // A corrected value replaces the pods that a mistake has kept from starting.
+    let file = fixture.dir.join("mistaken.yaml");
+    write_atomically(&file, &with_invalid_rule(&values).to_string());
+    release.shell(&format!(
+        "{} install gatepass deploy/chart --namespace {namespace} --values {} {}",
+        helm.display(),
+        file.display(),
+        release.values(),
+    ));
+    let failing = until("the pods exist", || {
+        Some(fixture.pods()).filter(|pods| pods.len() == 2)
+    });
+    fixture.apply(&values).expect("new pods start");
+    until("the failing pods are gone", || {
+        fixture.pods().iter().all(|pod| !failing.contains(pod))
+    });
+
     release.kubectl("wait --for=condition=Ready pod/shell --timeout=180s");
     let pods = fixture.pods();
     let (nora, mut shell) = fixture.open_shell("nora", release.idp);
@@ -152,8 +175,7 @@ fn change_values_beside_a_shell(helm: &Path, namespace: &'static str, port: u16)
     guest_shell.wait_for("no longer trusted");
 
     // Helm rolls back an invalid rule, and shows the command that prints the cause.
-    let mut invalid = values.clone();
-    invalid["idp"]["groupsExpression"] = "claims.groups.map(".into();
+    let invalid = with_invalid_rule(&values);
     let error = fixture.apply(&invalid).expect_err("the replicas refuse");
     assert_contains(&error, "has been rolled back");
     assert_eq!(fixture.assert_in_effect(), digest);

@@ -18,6 +18,11 @@ fn option(rendered: &Rendered, name: &str) -> String {
     value.expect(name).to_owned()
 }
 
+fn recording(storage: &str, key: char) -> Value {
+    let recipient = format!("age1{}", key.to_string().repeat(58));
+    json!({"storage": storage, "recipients": [recipient]})
+}
+
 fn with_kit(id: &str) -> Value {
     json!({"breakGlass": [{"kit": format!("BEGIN GATEPASS KIT {id}")}]})
 }
@@ -34,7 +39,7 @@ fn pods_stay_for_values_that_the_issuer_reloads() {
         "gateway": {"bearerTokens": "always"},
         "signer": {"switchedAt": "2027-01-31T09:00:00Z"},
         "keyRotation": {"interval": "90d"},
-        "recording": {"storage": "s3://shells", "recipients": [format!("age1{}", "q".repeat(58))]},
+        "recording": recording("s3://shells", 'p'),
         "config": {
             "session": {"maxAge": "1h"},
             "audit": {"commandArguments": true},
@@ -42,7 +47,8 @@ fn pods_stay_for_values_that_the_issuer_reloads() {
         },
     });
 
-    assert_eq!(pod_template(&reloadable), pod_template(&json!({})));
+    let before = json!({"recording": recording("s3://shells", 'q')});
+    assert_eq!(pod_template(&reloadable), pod_template(&before));
 }
 
 #[test]
@@ -61,6 +67,9 @@ fn pods_are_replaced_for_keys_that_need_a_restart() {
         json!({"config": {"audit": {"file": "/audit"}}}),
         json!({"config": {"listen": {"address": "0.0.0.0:8443"}}}),
         json!({"config": {"signer": {"aws": {"key": "arn"}}}}),
+        // A cloud gives a pod its workload identity only when the pod is created.
+        json!({"serviceAccount": {"annotations": {"eks.amazonaws.com/role-arn": "arn"}}}),
+        json!({"recording": recording("s3://shells", 'q')}),
         // The hook takes a changed checksum for a rollout, which it need not wait for.
         json!({"image": "other"}),
     ] {
@@ -103,7 +112,8 @@ fn job_meets_the_pods_policies_without_their_credentials() {
         "tolerations": [{"key": "CriticalAddonsOnly", "operator": "Exists"}],
         "nodeSelector": {"pool": "system"},
         "priorityClassName": "platform",
-        "podLabels": {"team": "platform"},
+        "podLabels": {"team": "platform", "sidecar.istio.io/inject": "true"},
+        "podAnnotations": {"vault.hashicorp.com/agent-inject": "true"},
         "affinity": {
             "nodeAffinity": node_affinity,
             "podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": []},
@@ -129,6 +139,10 @@ fn job_meets_the_pods_policies_without_their_credentials() {
     assert_eq!(metadata["labels"]["team"], "platform");
     assert_eq!(metadata["labels"]["sidecar.istio.io/inject"], "false");
     assert_eq!(metadata["annotations"]["linkerd.io/inject"], "disabled");
+    assert_eq!(
+        metadata["annotations"]["vault.hashicorp.com/agent-inject"],
+        "false"
+    );
 
     assert_ne!(metadata["labels"]["app.kubernetes.io/name"], "gatepass");
     assert_eq!(pod["automountServiceAccountToken"], false);
@@ -147,13 +161,18 @@ fn release_without_replicas_has_no_job() {
 
 #[test]
 #[ignore = "chart: needs Helm"]
-fn previous_image_gets_new_pods_for_every_change() {
-    let [first, second] = ["a", "b"].map(|id| {
-        let mut values = with_kit(id);
-        values["image"] = "registry.example.com/gatepass-issuer:0.9.0".into();
-        Rendered::new(&values)
-    });
+fn every_change_replaces_the_pods_if_no_job_can_run() {
+    for (name, value) in [
+        ("restartOnChange", json!(true)),
+        ("image", json!("registry.example.com/gatepass-issuer:0.9.0")),
+    ] {
+        let [first, second] = ["a", "b"].map(|id| {
+            let mut values = with_kit(id);
+            values[name] = value.clone();
+            Rendered::new(&values)
+        });
 
-    assert!(first.get("Job").is_null());
-    assert_ne!(first.get("Deployment"), second.get("Deployment"));
+        assert!(first.get("Job").is_null(), "{name}");
+        assert_ne!(first.get("Deployment"), second.get("Deployment"), "{name}");
+    }
 }
