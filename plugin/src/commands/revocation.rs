@@ -1,47 +1,46 @@
 //! `revoke`, `unrevoke` and `revocations`: operator commands that manage the revocation of users,
 //! sessions and certificates.
 //!
-//! A revocation is a custom resource in the cluster. These commands run kubectl to create, list and
-//! delete revocations, so they use the operator's own kubeconfig and permissions, and show
-//! kubectl's output. [`fleet`] runs them in many contexts, without kubectl.
+//! A revocation is a custom resource in the cluster. `creation` and `deletion` have the steps in
+//! each cluster, which they reach through a `store`. For a single context, that runs kubectl.
+//! [`fleet`] takes the same steps in many contexts, without kubectl.
 
 mod certificate;
+mod creation;
 mod deletion;
 pub mod fleet;
 mod lift;
 mod overview;
 mod own_session;
 mod report;
+mod store;
 mod summary;
 mod typed;
 
 use std::io::{self, Write};
 use std::path::PathBuf;
 
+use creation::{Attempt, Plan};
 use data_encoding::BASE32_NOPAD;
 pub use deletion::unrevoke;
-use gatepass_api::revocation::spread::to_object;
-use gatepass_api::revocation::status::Status;
-use gatepass_api::revocation::verdict::{
-    AccountReport, CONFIRMATION_TIMEOUT, Report, SETTLE_TIME, Verdict,
-};
+use gatepass_api::revocation::verdict::{AccountReport, IN_EFFECT, Report, Verdict, undo_command};
 use gatepass_api::revocation::{MAX_SESSION_SECONDS, Revocation, RevocationSpec, Subject, Target};
 use gatepass_client::config::settings::Environment;
 use gatepass_client::error::{CommandError, Error, with_hint};
 use gatepass_client::keys::random;
 use gatepass_client::os::clock::Clock;
+use gatepass_client::os::runtime::block_on;
 use gatepass_client::os::terminal::Ui;
 use gatepass_client::text::escape::Escaped;
 use gatepass_terminal::Screen;
 use overview::ObjectList;
-use report::NOT_SEEN;
-use serde::Deserialize as _;
-use serde_json::Value;
+use store::Kubectl;
 use time::format_description::well_known::Rfc3339;
 use time::{Duration, OffsetDateTime};
 
-use crate::cli::{ConnectionArgs, RevocationTargetArgs, RevocationsArgs, RevokeArgs};
+use crate::cli::{RevocationTargetArgs, RevocationsArgs, RevokeArgs};
 use crate::command_line::connection_flags;
+use crate::fleet::receipt::Outcome;
 use crate::kubernetes::kubectl::{self, Failure, KubectlError, Show};
 use crate::screen::Footnotes;
 
@@ -60,14 +59,9 @@ pub enum RevocationError {
     Undelivered(Failure),
     #[error("nothing was revoked: {0}")]
     Refused(String),
-    /// The revocations were created, but nothing is known to enforce them.
-    #[error("the user may still have access: {}", Escaped(why))]
-    Unconfirmed { why: String, names: String },
-    #[error("{}", Escaped(message))]
-    ProbablyMissed { message: String, hint: String },
-    /// No issuer has seen the target. This is a warning if the command allows that.
-    #[error("{NOT_SEEN}. {}", Escaped(note))]
-    NotSeen { note: String, hint: String },
+    /// The revocations were created, but the user may still have access.
+    #[error("{}", Escaped(verdict))]
+    Doubtful { verdict: String, hint: String },
     /// No revocation has the given target.
     #[error("nothing was deleted: there is no such revocation")]
     NothingMatches,
@@ -112,11 +106,7 @@ impl CommandError for RevocationError {
     fn hint(&self) -> Option<String> {
         Some(match self {
             Self::NoKubectl(_) => Failure::NotInstalled.hint()?.into(),
-            Self::Unconfirmed { names, .. } => format!(
-                "the revocation is stored; check its status: kubectl describe {RESOURCE} {names}; \
-                 if the status is empty, check that the cluster's issuer is running"
-            ),
-            Self::ProbablyMissed { hint, .. } | Self::NotSeen { hint, .. } => hint.clone(),
+            Self::Doubtful { hint, .. } => hint.clone(),
             Self::NothingMatches | Self::MistypedTarget(_) | Self::Kubectl(Failure::NotFound) => {
                 "list the revocations: kubectl gatepass revocations".into()
             }
@@ -163,75 +153,45 @@ pub fn revoke(
     ui: &dyn Ui,
     out: &mut impl Write,
 ) -> Result<(), Error> {
-    let targets = targets(&command.target)?;
-    if let Some(why) = typed::refusal(command, &targets) {
-        return Err(RevocationError::Refused(why).into());
-    }
+    let plan = Plan::new(command, env, clock.now())?;
+    let kubectl = Kubectl::new(&command.connection).showing_created(command.output.as_deref());
 
-    let revocations = targets
-        .iter()
-        .map(|target| build_revocation(command, target, clock.now()))
-        .collect::<Result<Vec<_>, _>>()?;
-
-    let is_own_session = own_session::is_target(&targets, env, clock.now());
-    if is_own_session && !command.dry_run {
-        own_session::create(&command.connection, || create(command, &revocations))?;
-    } else {
-        create(command, &revocations)?;
-    }
-    if command.dry_run {
-        return Ok(());
-    }
-
-    confirm(command, &targets, &revocations, is_own_session, ui, out)
+    let error = match block_on(plan.carry_out(&kubectl, &command.accounts))? {
+        Ok(Attempt::Stored(report)) => return conclude(command, &plan, report, ui, out),
+        Ok(Attempt::Validated) => return Ok(()),
+        Ok(Attempt::Refused(why)) => RevocationError::Refused(why),
+        Ok(Attempt::AlreadyRefused) => {
+            RevocationError::Refused(own_session::ALREADY_REFUSED.into())
+        }
+        Err(RevocationError::Kubectl(failure)) if failure.may_be_outage() => {
+            RevocationError::Undelivered(failure)
+        }
+        Err(error) => error,
+    };
+    Err(error.into())
 }
 
-/// Waits for the issuer's verdict on the new revocations, and reports it.
-fn confirm(
+/// Reports the issuer's verdict on the new revocations.
+fn conclude(
     command: &RevokeArgs,
-    targets: &[Target],
-    revocations: &[Revocation],
-    is_own_session: bool,
+    plan: &Plan<'_>,
+    report: Report,
     ui: &dyn Ui,
     out: &mut impl Write,
 ) -> Result<(), Error> {
-    let names: Vec<_> = revocations
-        .iter()
-        .map(|revocation| revocation.metadata.name.as_str())
-        .collect();
-    let statuses = settled_statuses(&command.connection, &names);
     // The printed commands must go to the same cluster.
-    let names = names.join(" ") + &connection_flags(&command.connection);
-    let report = Report::new(revocations, &statuses, &command.accounts, command.exact);
-
-    let not_seen = match report.verdict {
-        Verdict::Revoked => None,
-        Verdict::NotSeen(note) => Some(RevocationError::NotSeen {
-            note,
-            hint: report::not_seen_hint(command, &format!("kubectl gatepass unrevoke {names}")),
-        }),
-        Verdict::ProbablyMissed(others) => {
-            let message = report::missed_message(&others, report.has_skipped_account);
-            let hint = report::missed_hint(command, &others, report.has_skipped_account, |line| {
-                line.with_connection(&command.connection)
-            });
-            return Err(RevocationError::ProbablyMissed { message, hint }.into());
-        }
-        Verdict::Unconfirmed(_)
-            if is_own_session && own_session::is_refused(&command.connection) =>
-        {
-            None
-        }
-        Verdict::Unconfirmed(why) => return Err(RevocationError::Unconfirmed { why, names }.into()),
-        Verdict::Refused(why) => return Err(RevocationError::Refused(why).into()),
-    };
+    let undo = undo_command(&plan.names()) + &connection_flags(&command.connection);
+    let outcome = report::outcome(&report.verdict, command.requires_known_target());
+    let doubt = doubt(command, plan, &report, &undo);
 
     let mut warnings = Footnotes::new(ui);
-    if let Some(warning) = report.enforcement_warning {
+    if report.verdict.is_success()
+        && let Some(warning) = &report.enforcement_warning
+    {
         warnings.say(&format!("WARNING: {}", Escaped(warning)));
     }
-    match not_seen {
-        Some(error) if command.requires_known_target() => return Err(error.into()),
+    match doubt {
+        Some(error) if outcome != Outcome::Revoked => return Err(error.into()),
         Some(warning) => warnings.say(&format!("WARNING: {}", with_hint(&warning, warning.hint()))),
         None => {}
     }
@@ -253,9 +213,14 @@ fn confirm(
         return Ok(());
     }
 
-    let result = "The revocation is in effect.";
-    lines.push(format!("To undo it: kubectl gatepass unrevoke {names}"));
-    let summary = summary::describe(result, command, targets, &revocations[0], &lines);
+    lines.push(format!("To undo it: {undo}"));
+    let summary = summary::describe(
+        IN_EFFECT,
+        command,
+        &plan.targets,
+        &plan.revocations[0],
+        &lines,
+    );
     let text = match Screen::stdout() {
         Some(screen) => screen.wrap_message(&summary),
         None => summary,
@@ -263,61 +228,35 @@ fn confirm(
     writeln!(out, "{text}").map_err(Error::Output)
 }
 
-fn create(command: &RevokeArgs, revocations: &[Revocation]) -> Result<(), RevocationError> {
-    // To validate a `List`, kubectl would download the schemas of all of the cluster's APIs.
-    let objects: Vec<_> = revocations
-        .iter()
-        .map(|revocation| to_object(revocation, &command.accounts).to_string())
-        .collect();
-
-    // Pass a file instead of standard input, because kubectl needs the terminal if the operator
-    // must log in first.
-    let file = write_temp_file(&objects.join("\n"))?;
-    let path = file.path().to_string_lossy();
-    let mut create = vec!["create", "--validate=strict", "-f", &path];
-
-    let mut output = command.output.as_deref();
-    if command.dry_run {
-        create.push("--dry-run=server");
-        output = output.or(Some("yaml"));
-    }
-    let output = output.map(|output| format!("--output={output}"));
-    create.extend(output.as_deref());
-
-    match kubectl::run(&command.connection, &create, Show::Everything) {
-        Ok(_) => Ok(()),
-        Err(error) if error.failure().may_be_outage() => {
-            Err(RevocationError::Undelivered(error.failure()))
+/// Why the user may still have access, and the next step.
+fn doubt(
+    command: &RevokeArgs,
+    plan: &Plan<'_>,
+    report: &Report,
+    undo: &str,
+) -> Option<RevocationError> {
+    let connection = &command.connection;
+    let hint = match &report.verdict {
+        Verdict::Revoked => return None,
+        Verdict::Refused(why) => return Some(RevocationError::Refused(why.clone())),
+        Verdict::NotSeen(_) => report::not_seen_hint(command, undo),
+        Verdict::ProbablyMissed(others) => {
+            report::missed_hint(command, others, report.has_skipped_account, |line| {
+                line.with_connection(connection)
+            })
         }
-        Err(error) => Err(error.into()),
-    }
-}
-
-/// Reads the statuses once the replicas have written them. A status that cannot be read is empty,
-/// and kubectl prints why.
-fn settled_statuses(connection: &ConnectionArgs, names: &[&str]) -> Vec<Status> {
-    let timeout = format!("--timeout={}s", CONFIRMATION_TIMEOUT.as_secs());
-    let wait = [
-        &["wait", "--for=condition=Accepted", &timeout, RESOURCE],
-        names,
-    ]
-    .concat();
-    // This also fails if the issuer ignores a revocation. The status then says why.
-    drop(kubectl::run(connection, &wait, Show::Messages));
-
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "a replica with nothing to add gives no sign"
-    )]
-    std::thread::sleep(SETTLE_TIME);
-
-    let read_status = |name: &&str| {
-        let get = ["get", RESOURCE, name, "--output=json"];
-        let stdout = kubectl::run(connection, &get, Show::Messages).unwrap_or_default();
-        let object: Value = serde_json::from_slice(&stdout).unwrap_or_default();
-        Status::deserialize(&object["status"]).unwrap_or_default()
+        Verdict::Unconfirmed(_) => format!(
+            "the revocation is stored; check its status: kubectl describe {RESOURCE} {}{}; if the \
+             status is empty, check that the cluster's issuer is running",
+            plan.names().join(" "),
+            connection_flags(connection)
+        ),
     };
-    names.iter().map(read_status).collect()
+
+    Some(RevocationError::Doubtful {
+        verdict: report.describe(),
+        hint,
+    })
 }
 
 pub fn revocations(
@@ -410,20 +349,6 @@ pub fn build_revocation(
 fn random_suffix() -> Result<String, Error> {
     let random: [u8; 5] = random()?;
     Ok(BASE32_NOPAD.encode(&random).to_lowercase())
-}
-
-fn write_temp_file(document: &str) -> Result<tempfile::NamedTempFile, RevocationError> {
-    let file_error = |source| RevocationError::File {
-        path: std::env::temp_dir(),
-        source,
-    };
-    let mut file = tempfile::Builder::new()
-        .prefix("revocation-")
-        .suffix(".json")
-        .tempfile()
-        .map_err(file_error)?;
-    write!(file, "{document}").map_err(file_error)?;
-    Ok(file)
 }
 
 #[cfg(test)]

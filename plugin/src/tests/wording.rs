@@ -231,14 +231,6 @@ fn revocation_errors() {
     let errors = [
         NoKubectl(permission_denied()),
         Kubectl(Failure::Forbidden),
-        Unconfirmed {
-            why: "no issuer has confirmed the revocation".into(),
-            names: "user-6k5wm5tr".into(),
-        },
-        NotSeen {
-            note: "Not seen here since 2026-09-21T14:13:20Z. Similar names: dana.".into(),
-            hint: "HINT".into(),
-        },
         NothingMatches,
         NoCertificate(path()),
         NoToken(path()),

@@ -16,6 +16,11 @@ pub const SETTLE_TIME: Duration = Duration::from_secs(1);
 /// The note for a block on a username whose accounts were all renamed before it.
 pub const NAME_GIVEN_UP: &str = "No account has this name any longer.";
 
+/// The result of a revocation that has succeeded.
+pub const IN_EFFECT: &str = "The revocation is in effect.";
+/// The error or warning if no selected cluster has seen the target.
+pub const NOT_SEEN: &str = "no issuer has seen the target, so check its spelling";
+
 const BREAK_GLASS_PREFIX: &str = "break-glass:";
 const IGNORED_WARNING: &str = "the accounts from other clusters are not blocked, so the user can \
     log in again if their account is renamed. Repeat the revocation";
@@ -82,6 +87,40 @@ impl Report {
             enforcement_warning: failed_probe.map(|condition| condition.message.clone()),
         }
     }
+
+    /// The verdict in words. It may contain usernames, so escape it for display.
+    pub fn describe(&self) -> String {
+        match &self.verdict {
+            Verdict::Revoked => IN_EFFECT.into(),
+            Verdict::NotSeen(note) => format!("{NOT_SEEN}. {note}"),
+            Verdict::ProbablyMissed(others) => self.describe_miss(others),
+            Verdict::Unconfirmed(why) => format!("the user may still have access: {why}"),
+            Verdict::Refused(why) => format!("nothing was revoked: {why}"),
+        }
+    }
+
+    fn describe_miss(&self, others: &[Target]) -> String {
+        let names = others.iter().map(|other| match other {
+            Target::Subject(subject) => format!("{} at {}", subject.subject, subject.issuer),
+            _ => other.value().to_owned(),
+        });
+        let cause = if self.has_skipped_account {
+            "a reported account is not blocked here, so "
+        } else {
+            ""
+        };
+
+        format!(
+            "{cause}the user may still have access as {}, which is not revoked as strictly",
+            names.collect::<Vec<_>>().join(", ")
+        )
+    }
+}
+
+/// The command that deletes the named revocations, and no others of their targets. The name of an
+/// object needs no quotes.
+pub fn undo_command(names: &[&str]) -> String {
+    format!("kubectl gatepass unrevoke {}", names.join(" "))
 }
 
 /// The result of a revocation in one cluster.
@@ -395,5 +434,31 @@ mod tests {
             Verdict::ProbablyMissed(vec![user("Bob")]).and(both.clone()),
             both
         );
+    }
+
+    #[test]
+    fn describes_each_verdict() {
+        let spec = serde_json::from_value(json!({"target": {"user": "dan"}})).unwrap();
+        let revocation = [Revocation::new("r".into(), spec)];
+        let unknown = ("Accepted", "True", "UnknownName", "Similar names: dana.");
+        let spellings = ("OtherSpellings", "True", "", r#"[{"user":"Dan"}]"#);
+
+        for (conditions, expected) in [
+            (
+                &[unknown][..],
+                "no issuer has seen the target, so check its spelling. Similar names: dana.",
+            ),
+            (
+                &[unknown, spellings],
+                "the user may still have access as Dan, which is not revoked as strictly",
+            ),
+            (
+                &[],
+                "the user may still have access: no issuer has confirmed the revocation",
+            ),
+        ] {
+            let report = Report::new(&revocation, &[status(conditions)], &[], false);
+            assert_eq!(report.describe(), expected);
+        }
     }
 }

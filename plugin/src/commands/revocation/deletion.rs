@@ -4,7 +4,6 @@ use std::io::Write;
 use std::time::Duration;
 
 use gatepass_api::revocation::spread::companion_name;
-use gatepass_api::revocation::{KIND, Revocation, Target};
 use gatepass_client::error::Error;
 use gatepass_client::os::runtime::block_on;
 use gatepass_terminal::Screen;
@@ -12,99 +11,103 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::lift::{self, Replacements, name_of};
-use super::{RESOURCE, RevocationError, targets, typed, write_temp_file};
-use crate::cli::{ConnectionArgs, UnrevokeArgs};
+use super::store::{Kubectl, Store};
+use super::{RevocationError, targets, typed};
+use crate::cli::UnrevokeArgs;
 use crate::command_line::CommandLine;
-use crate::kubernetes::kubectl::{self, Failure, KubectlError, Show};
 
 /// How long a finalizer may keep a deleted revocation.
 const FINALIZER_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
+/// What `unrevoke` has left in one cluster.
+#[derive(Default)]
+pub(super) struct Deletion {
+    /// The revocations that were created in the place of blocks.
+    pub(super) replacements: Vec<String>,
+    /// The revocations that still exist, although they were deleted.
+    pub(super) kept: Vec<String>,
+}
+
 /// Deletes the named revocations, or all revocations of one target.
 pub fn unrevoke(command: &UnrevokeArgs, out: &mut impl Write) -> Result<(), Error> {
-    let connection = &command.connection;
-    // A block in several clusters may have left a second revocation here, which would keep the user
-    // out.
-    let companions: Vec<_> = command
-        .names
-        .iter()
-        .map(|name| companion_name(name))
-        .collect();
+    let kubectl = Kubectl::new(&command.connection);
+    let replacement_name = lift::new_name()?;
+    let deletion = block_on(async {
+        let objects = find(&kubectl, command).await?;
 
-    let mut names = command.names.clone();
-    let objects = if names.is_empty() {
-        let objects = find_by_target(&targets(&command.target)?, connection)?;
-        names.extend(objects.iter().map(|object| name_of(object).to_owned()));
-        objects
-    } else {
-        get(&[&*companions, &names].concat(), connection)?
-    };
+        // kubectl reports a given name that does not exist.
+        let found = objects.iter().map(|object| name_of(object).to_owned());
+        let mut names = Vec::from_iter(found.filter(|name| !command.names.contains(name)));
+        names.extend_from_slice(&command.names);
+        delete(&kubectl, &objects, &names, &replacement_name).await
+    })??;
 
-    let mut replacement_names = Vec::new();
-    if let Some(replacements) = Replacements::new(&lift::new_name()?, &objects) {
-        replacement_names = replace(&replacements, connection)?;
-        block_on(async { sleep(lift::RESOLUTION).await })?;
+    if !deletion.kept.is_empty() {
+        return Err(RevocationError::NotDeleted(deletion.kept.join(", ")).into());
     }
-
-    let deletion = async {
-        if !companions.is_empty() {
-            delete(
-                &companions,
-                &["--ignore-not-found"],
-                connection,
-                Show::Everything,
-            )
-            .await?;
-        }
-        delete(&names, &[], connection, Show::Everything).await?;
-
-        let deleted = [companions, names].concat();
-        wait_until_gone(deleted, async |names| existing(names, connection).await).await
-    };
-
-    let remaining = block_on(deletion)?.map_err(RevocationError::from)?;
-    if !remaining.is_empty() {
-        return Err(RevocationError::NotDeleted(remaining.join(", ")).into());
-    }
-    if replacement_names.is_empty() {
+    if deletion.replacements.is_empty() {
         return Ok(());
     }
 
     let undo = CommandLine::new("unrevoke")
-        .arguments(&replacement_names)
-        .with_connection(connection);
+        .arguments(&deletion.replacements)
+        .with_connection(&command.connection);
     let text = lift::describe(&undo);
     let text = Screen::stdout().map_or(text.clone(), |screen| screen.wrap_message(&text));
     writeln!(out, "{text}").map_err(Error::Output)
 }
 
-/// Creates the replacements, and returns their names.
-fn replace(
-    replacements: &Replacements,
-    connection: &ConnectionArgs,
-) -> Result<Vec<String>, RevocationError> {
-    let create = |revocations: &[Revocation], flags: &[&str]| {
-        let objects: Vec<_> = revocations.iter().map(|it| json!(it).to_string()).collect();
-        let file = write_temp_file(&objects.join("\n"))?;
-        let path = file.path().to_string_lossy();
-        let args = [&["create", "--validate=strict", "-f", &path], flags].concat();
-        Ok::<_, RevocationError>(kubectl::run(connection, &args, Show::Messages)?)
-    };
+async fn find(
+    kubectl: &Kubectl<'_>,
+    command: &UnrevokeArgs,
+) -> Result<Vec<Value>, RevocationError> {
+    if !command.names.is_empty() {
+        return kubectl.get(&with_companions(&command.names)).await;
+    }
 
-    let probe = [replacements.clock_probe()];
-    let stdout = create(&probe, &["--dry-run=server", "--output=json"])?;
-    let revocations = kubectl::find_json(&stdout, |object| object["kind"] == KIND)
-        .and_then(|probe| replacements.build(&probe))
-        .ok_or(RevocationError::UnreadableOutput)?;
+    let targets = targets(&command.target)?;
+    let mut objects = kubectl.list().await?;
+    objects.retain(|object| lift::has_target(object, &targets));
+    if objects.is_empty() {
+        typed::check_targets(&targets).map_err(RevocationError::MistypedTarget)?;
+        return Err(RevocationError::NothingMatches);
+    }
+    Ok(objects)
+}
 
-    create(&revocations, &[])?;
-    Ok(revocations.into_iter().map(|it| it.metadata.name).collect())
+/// A block in several clusters may have left a second revocation, which would keep the user out.
+pub(super) fn with_companions(names: &[String]) -> Vec<String> {
+    let companions = names.iter().map(|name| companion_name(name));
+    companions.chain(names.iter().cloned()).collect()
+}
+
+/// Replaces the blocks among `objects`, and then deletes the named revocations.
+pub(super) async fn delete<S: Store>(
+    store: &S,
+    objects: &[Value],
+    names: &[String],
+    replacement_name: &str,
+) -> Result<Deletion, S::Error> {
+    let mut deletion = Deletion::default();
+    if let Some(replacements) = Replacements::new(replacement_name, objects) {
+        let now = store.server_time(&replacements.clock_probe()).await?;
+        let revocations = replacements.build(now);
+        let new_objects = Vec::from_iter(revocations.iter().map(|it| json!(it)));
+        store.create(&new_objects, false).await?;
+
+        deletion.replacements = revocations.into_iter().map(|it| it.metadata.name).collect();
+        sleep(lift::RESOLUTION).await;
+    }
+
+    let may_remain = store.delete(names).await?;
+    deletion.kept = wait_until_gone(may_remain, async |names| store.existing(names).await).await?;
+    Ok(deletion)
 }
 
 /// Waits for the finalizers of deleted revocations, and returns the names that remain.
 /// `existing` selects the names that still exist.
-pub async fn wait_until_gone<E>(
+async fn wait_until_gone<E>(
     mut names: Vec<String>,
     existing: impl AsyncFn(Vec<String>) -> Result<Vec<String>, E>,
 ) -> Result<Vec<String>, E> {
@@ -116,82 +119,6 @@ pub async fn wait_until_gone<E>(
         }
         sleep(POLL_INTERVAL).await;
     }
-}
-
-/// Repeats the deletion as a dry run, because the operator may lack permission to `get`.
-async fn existing(
-    mut names: Vec<String>,
-    connection: &ConnectionArgs,
-) -> Result<Vec<String>, KubectlError> {
-    let flags = ["--dry-run=server", "--ignore-not-found", "--output=name"];
-    let stdout = delete(&names, &flags, connection, Show::Messages).await?;
-
-    let found = String::from_utf8_lossy(&stdout);
-    names.retain(|name| {
-        found
-            .lines()
-            .any(|line| line.ends_with(&format!("/{name}")))
-    });
-    Ok(names)
-}
-
-async fn delete(
-    names: &[String],
-    flags: &[&str],
-    connection: &ConnectionArgs,
-    show: Show,
-) -> Result<Vec<u8>, KubectlError> {
-    let run = async |defaults: &[&str]| {
-        // kubectl's own wait confirms nothing, because it treats Forbidden as a success.
-        let mut args = [
-            &["delete", "--wait=false"],
-            defaults,
-            flags,
-            &[RESOURCE, "--"],
-        ]
-        .concat();
-        args.extend(names.iter().map(String::as_str));
-        kubectl::run_with_retry(connection, &args, show).await
-    };
-
-    // This flag overrides a kuberc. An old kubectl has neither.
-    match run(&["--interactive=false"]).await {
-        Err(error) if error.failure() == Failure::UnknownFlag => run(&[]).await,
-        result => result,
-    }
-}
-
-fn find_by_target(
-    targets: &[Target],
-    connection: &ConnectionArgs,
-) -> Result<Vec<Value>, RevocationError> {
-    let mut objects = get(&[], connection)?;
-    objects.retain(|object| lift::has_target(object, targets));
-
-    if objects.is_empty() {
-        typed::check_targets(targets).map_err(RevocationError::MistypedTarget)?;
-        return Err(RevocationError::NothingMatches);
-    }
-    Ok(objects)
-}
-
-/// Reads those of the named revocations that exist, or all revocations if there is no name.
-fn get(names: &[String], connection: &ConnectionArgs) -> Result<Vec<Value>, RevocationError> {
-    let mut args = vec!["get", RESOURCE, "--output=json"];
-    if !names.is_empty() {
-        args.extend(["--ignore-not-found", "--"]);
-        args.extend(names.iter().map(String::as_str));
-    }
-
-    let stdout = kubectl::run(connection, &args, Show::Messages)?;
-    if stdout.is_empty() {
-        return Ok(Vec::new());
-    }
-
-    // A block must never be deleted unread, because it would then have no replacement.
-    let list = kubectl::find_json(&stdout, |list| list["items"].is_array());
-    let list = list.and_then(|mut list| serde_json::from_value(list["items"].take()).ok());
-    list.ok_or(RevocationError::UnreadableOutput)
 }
 
 #[cfg(test)]

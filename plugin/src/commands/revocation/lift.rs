@@ -38,6 +38,10 @@ pub(super) fn name_of(object: &Value) -> &str {
     object["metadata"]["name"].as_str().unwrap_or_default()
 }
 
+pub(super) fn creation_time(object: &Value) -> Option<OffsetDateTime> {
+    from_rfc3339(object["metadata"]["creationTimestamp"].as_str()?)
+}
+
 /// The start of the replacements' names, which is the same in every cluster.
 pub(super) fn new_name() -> Result<String, Error> {
     Ok(format!("{NAME_PREFIX}{}", random_suffix()?))
@@ -82,11 +86,8 @@ impl Replacements {
         Revocation::new(self.name.clone(), plain_spec(target))
     }
 
-    /// Builds the revocations from the response to the [`Self::clock_probe`]. Returns `None` if
-    /// that has no time.
-    pub(super) fn build(&self, probe: &Value) -> Option<Vec<Revocation>> {
-        let now = from_rfc3339(probe["metadata"]["creationTimestamp"].as_str()?)?;
-
+    /// Builds the revocations, with the time of the response to the [`Self::clock_probe`].
+    pub(super) fn build(&self, now: OffsetDateTime) -> Vec<Revocation> {
         let build = |(number, (target, expiry)): (usize, &(Target, OffsetDateTime))| {
             // A block that has expired has already admitted the later logins.
             let end = now.min(*expiry);
@@ -94,11 +95,11 @@ impl Replacements {
             let logged_in_before = end - Duration::seconds(LOGIN_LEEWAY);
 
             let spec = RevocationSpec {
-                logged_in_before: Some(logged_in_before.format(&Rfc3339).ok()?),
-                expires_at: Some(now.saturating_add(MAX_SESSION_AGE).format(&Rfc3339).ok()?),
+                logged_in_before: logged_in_before.format(&Rfc3339).ok(),
+                expires_at: now.saturating_add(MAX_SESSION_AGE).format(&Rfc3339).ok(),
                 ..plain_spec(target)
             };
-            Some(Revocation::new(format!("{}-{number}", self.name), spec))
+            Revocation::new(format!("{}-{number}", self.name), spec)
         };
         (1..).zip(&self.targets).map(build).collect()
     }
@@ -128,10 +129,8 @@ mod tests {
     use super::*;
 
     fn replacements(objects: &[Value]) -> Option<Value> {
-        let probe = json!({"metadata": {"creationTimestamp": "2027-01-05T12:00:00Z"}});
-        let revocations = Replacements::new("lifted-x", objects)?
-            .build(&probe)
-            .unwrap();
+        let now = time::macros::datetime!(2027-01-05 12:00 UTC);
+        let revocations = Replacements::new("lifted-x", objects)?.build(now);
         let summary = |Revocation { metadata, spec, .. }: &Revocation| {
             assert!(!spec.block_issuance);
             assert_eq!(spec.expires_at.as_deref(), Some("2027-02-04T12:00:00Z"));

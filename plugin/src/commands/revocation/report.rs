@@ -3,13 +3,31 @@
 
 use gatepass_api::revocation::Target;
 use gatepass_api::revocation::spread::ReportedAccount;
+use gatepass_api::revocation::verdict::Verdict;
 
 use crate::break_glass::hints::API_SERVER_IGNORES_REVOCATION;
 use crate::cli::{RevocationTargetArgs, RevokeArgs};
 use crate::command_line::CommandLine;
+use crate::fleet::receipt::Outcome;
 
-/// The error or warning if no selected cluster has seen the target.
-pub const NOT_SEEN: &str = "no issuer has seen the target, so check its spelling";
+/// Whether the revocation is enforced somewhere, but no cluster has seen its target in any
+/// spelling. `verdicts` has one for each cluster that enforces it.
+pub fn is_unknown_everywhere(verdicts: &[&Verdict]) -> bool {
+    let is_not_seen = |verdict: &&Verdict| matches!(verdict, Verdict::NotSeen(_));
+    !verdicts.is_empty() && verdicts.iter().all(is_not_seen)
+}
+
+/// A cluster's outcome, which decides the exit code. `is_too_unknown` says that no selected cluster
+/// has seen the target, and that the command does not allow this.
+pub fn outcome(verdict: &Verdict, is_too_unknown: bool) -> Outcome {
+    match verdict {
+        Verdict::NotSeen(_) if is_too_unknown => Outcome::NotSeen,
+        Verdict::Revoked | Verdict::NotSeen(_) => Outcome::Revoked,
+        Verdict::ProbablyMissed(_) => Outcome::ProbablyMissed,
+        Verdict::Unconfirmed(_) => Outcome::Unconfirmed,
+        Verdict::Refused(_) => Outcome::Refused,
+    }
+}
 
 /// The next step if no selected cluster has seen the target. `undo` deletes the revocation.
 pub fn not_seen_hint(command: &RevokeArgs, undo: &str) -> String {
@@ -22,24 +40,6 @@ pub fn not_seen_hint(command: &RevokeArgs, undo: &str) -> String {
     format!(
         "the revocation is stored. {if_right}If the target is wrong, revoke the right one, and undo \
          this revocation: {undo}"
-    )
-}
-
-/// Describes a probable miss. The result is not escaped.
-pub fn missed_message(others: &[Target], has_skipped_account: bool) -> String {
-    let names = others.iter().map(|other| match other {
-        Target::Subject(subject) => format!("{} at {}", subject.subject, subject.issuer),
-        _ => other.value().to_owned(),
-    });
-    let cause = if has_skipped_account {
-        "a reported account is not blocked here, so "
-    } else {
-        ""
-    };
-
-    format!(
-        "{cause}the user may still have access as {}, which is not revoked as strictly",
-        names.collect::<Vec<_>>().join(", ")
     )
 }
 

@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 
 use gatepass_api::Marker;
-use gatepass_api::revocation::spread::{ReportedAccount, Spread, companion};
-use gatepass_api::revocation::verdict::{CONFIRMATION_TIMEOUT, Report};
+use gatepass_api::revocation::spread::{ReportedAccount, Spread, companion, to_object};
+use gatepass_api::revocation::verdict::Report;
 use gatepass_api::revocation::{Revocation, Target};
 use gatepass_client::config::trusted_issuers::TrustedIssuersFile;
 use gatepass_client::error::Error;
@@ -16,8 +16,10 @@ use gatepass_client::text::escape::Escaped;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use super::{AffectedRevocations, confirm, create, reply};
+use super::{AffectedRevocations, reply};
 use crate::cli::{RevokeArgs, SelectionArgs};
+use crate::commands::revocation::creation::confirm;
+use crate::commands::revocation::store::Store as _;
 use crate::fleet;
 use crate::fleet::receipt::{Outcome, Reply, Row};
 use crate::kubernetes::api::{Api, ApiError};
@@ -127,8 +129,9 @@ async fn block_accounts(
     }
 
     let revocations = [block.clone(), companion(block)];
-    create(api, &revocations[1..], &others, false).await?;
-    let report = confirm(api, &revocations, &others, is_exact, CONFIRMATION_TIMEOUT).await;
+    let object = to_object(&revocations[1], &others);
+    api.create(&[object], false).await?;
+    let report = confirm(api, &revocations, &others, is_exact).await;
     let mut reply = reply(&revocations, report);
     if skipped.is_empty() {
         return Ok(reply);

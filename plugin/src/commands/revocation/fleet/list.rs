@@ -10,12 +10,13 @@ use serde_json::Value;
 
 use crate::cli::RevocationsArgs;
 use crate::command_line::CommandLine;
-use crate::commands::revocation::overview::{self, ObjectList};
+use crate::commands::revocation::overview;
+use crate::commands::revocation::store::Store as _;
 use crate::fleet;
 use crate::fleet::receipt::{
     Outcome, Receipt, Reply, Row, items_by_cluster, output_format, print_failures,
 };
-use crate::kubernetes::api::{Api, ApiError, revocations_path};
+use crate::kubernetes::api::{Api, ApiError};
 use crate::output::table;
 use crate::system::System;
 
@@ -59,12 +60,8 @@ pub fn revocations(
 }
 
 async fn list_revocations(api: &Api) -> Result<Reply<Revocations>, ApiError> {
-    let ObjectList { items } = api.get(&revocations_path("")).await?;
-
-    Ok(Reply::new(
-        Outcome::Listed,
-        Revocations { revocations: items },
-    ))
+    let revocations = api.list().await?;
+    Ok(Reply::new(Outcome::Listed, Revocations { revocations }))
 }
 
 fn print_revocation_table(rows: &[Row<Revocations>], out: &mut impl Write) -> io::Result<()> {
