@@ -103,6 +103,28 @@ fn printed_command_undoes_a_mistaken_block() {
 }
 
 #[test]
+fn unrevoke_names_a_repeated_block_that_remains() {
+    let world = World::behind_gateway_with(&DIRS, "repeated", &[]);
+    let olga = revoker(&world);
+    let block = json!({"target": {"group": "team"}, "blockIssuance": true});
+
+    for selection in ["--context=here", "--all-contexts"] {
+        world.cluster.revoke("first", &block);
+        world.cluster.revoke("second", &block);
+
+        let run = olga
+            .gatepass(&["unrevoke", "second", selection])
+            .expect_ok();
+        let text = run.stdout + &run.stderr;
+        assert_contains(&text, "remaining blocks: kubectl gatepass unrevoke first");
+        assert!(!text.contains("is lifted"), "{text}");
+
+        let run = olga.gatepass(&["unrevoke", "first", selection]).expect_ok();
+        assert_contains(&(run.stdout + &run.stderr), "The block is lifted");
+    }
+}
+
+#[test]
 fn lifting_a_block_uses_the_clock_of_the_api_server() {
     let world = World::behind_gateway_with(&DIRS, "clock", &[]);
     rename(&world, "ann", "ann");

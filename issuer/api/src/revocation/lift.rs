@@ -1,13 +1,98 @@
 //! Lifts a block without reviving the logins that it denied, such as that of a stolen laptop.
 //!
-//! Before `unrevoke` deletes a block, it creates plain revocations that deny every login until
-//! then. Deleting those too undoes the block in full.
+//! Plain revocations take the block's place, and deny every login until its end. `unrevoke` creates
+//! them before it deletes a block. If a block ends in another way, the issuer creates them.
+//! Deleting those too undoes the block in full.
 
-use super::Target;
+use serde::Deserialize as _;
+use serde_json::Value;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+
 use super::status::Status;
+use super::{LOGIN_LEEWAY, MAX_SESSION_SECONDS, RevocationSpec, Target};
 
 /// The start of the name of each revocation that replaces a block.
 pub const NAME_PREFIX: &str = "lifted-";
+/// The start of the name of each replacement that an issuer creates. Unlike other revocations,
+/// these admit a credential without a login time, whose user could not log in again.
+pub const ISSUER_NAME_PREFIX: &str = "lifted-by-issuer-";
+
+const REASON: &str = "this login is from before a block was lifted";
+
+/// The revocation that denies the logins of `target` until `end`, in Unix seconds.
+pub fn replacement(target: Target, end: i64) -> RevocationSpec {
+    RevocationSpec {
+        target,
+        // The issuer adds the leeway, which would keep new logins out for another minute.
+        logged_in_before: format_time(end.saturating_sub(LOGIN_LEEWAY)),
+        block_issuance: false,
+        reason: Some(REASON.into()),
+        expires_at: format_time(end.saturating_add_unsigned(MAX_SESSION_SECONDS)),
+    }
+}
+
+/// The revocations that must exist before these objects are deleted at `now`. There are none unless
+/// an object is a block. They also deny what the deleted plain revocations of their targets did.
+pub fn replacements(objects: &[Value], now: i64) -> Vec<RevocationSpec> {
+    let mut targets = Vec::new();
+    let blocks = objects.iter().filter(|object| is_block(object));
+    for target in blocks.flat_map(targets_of) {
+        if !targets.contains(&target) {
+            targets.push(target);
+        }
+    }
+
+    let replace = |target: Target| {
+        let of_target = objects.iter().filter(|it| targets_of(it).contains(&target));
+        let end = of_target.filter_map(|it| last_denied_login(it, now)).max();
+        replacement(target, end.unwrap_or(now))
+    };
+    targets.into_iter().map(replace).collect()
+}
+
+/// Whether a `Revocation` object is a block, even an expired one.
+pub fn is_block(object: &Value) -> bool {
+    object["spec"]["blockIssuance"] == true
+}
+
+/// Whether a `Revocation` object has expired at `now`.
+pub fn is_expired(object: &Value, now: i64) -> bool {
+    parse_time(&object["spec"]["expiresAt"]).is_some_and(|expiry| expiry <= now)
+}
+
+/// The issuer ignores an object without a valid target.
+fn targets_of(object: &Value) -> Vec<Target> {
+    let status = Status::deserialize(&object["status"]).unwrap_or_default();
+    Target::deserialize(&object["spec"]["target"])
+        .map_or(Vec::new(), |target| targets(&target, &status))
+}
+
+/// The latest login, until `now`, that the object denies.
+fn last_denied_login(object: &Value, now: i64) -> Option<i64> {
+    let spec = &object["spec"];
+    if is_block(object) {
+        // A block that has expired has already admitted the later logins.
+        return Some(parse_time(&spec["expiresAt"]).map_or(now, |expiry| expiry.min(now)));
+    }
+    if is_expired(object, now) {
+        return None;
+    }
+
+    let created_at = || parse_time(&object["metadata"]["creationTimestamp"]);
+    let logged_in_before = parse_time(&spec["loggedInBefore"]).or_else(created_at)?;
+    Some(now.min(logged_in_before + LOGIN_LEEWAY))
+}
+
+fn parse_time(value: &Value) -> Option<i64> {
+    let time = OffsetDateTime::parse(value.as_str()?, &Rfc3339).ok()?;
+    Some(time.unix_timestamp())
+}
+
+fn format_time(seconds: i64) -> Option<String> {
+    let time = OffsetDateTime::from_unix_timestamp(seconds).ok()?;
+    time.format(&Rfc3339).ok()
+}
 
 /// The targets of the revocations that replace a block with this target and status. A plain
 /// revocation of a username follows no account, so each account needs its own.
@@ -42,6 +127,78 @@ mod tests {
         assert_eq!(
             json!(targets(&Target::User("alice".into()), &status)),
             json!([{"user": "alice"}, {"uid": "a"}, {"uid": "b"}, {"uid": "employee-7"}, {"uid": "c"}])
+        );
+    }
+
+    /// The target and the `loggedInBefore` of each replacement, for a deletion on 5 January.
+    fn replace(objects: &[Value]) -> Value {
+        let now = parse_time(&json!("2027-01-05T12:00:00Z")).unwrap();
+        let specs = replacements(objects, now).into_iter();
+        specs
+            .map(|spec| json!([spec.target, spec.logged_in_before]))
+            .collect()
+    }
+
+    fn block(expiry: Option<&str>, subject_id: &str) -> Value {
+        json!({
+            "spec": {"target": {"user": "alice"}, "blockIssuance": true, "expiresAt": expiry},
+            "status": {"accounts": [{"subjectId": subject_id, "uid": subject_id}]},
+        })
+    }
+
+    fn revocation(user: &str, created_at: &str) -> Value {
+        json!({"metadata": {"creationTimestamp": created_at}, "spec": {"target": {"user": user}}})
+    }
+
+    #[test]
+    fn denies_the_logins_until_each_block_ends() {
+        let blocks = [block(Some("2027-01-01T00:00:00Z"), "a"), block(None, "b")];
+
+        assert_eq!(
+            replace(&blocks),
+            json!([
+                [{"user": "alice"}, "2027-01-05T11:59:00Z"],
+                [{"uid": "a"}, "2026-12-31T23:59:00Z"],
+                [{"uid": "b"}, "2027-01-05T11:59:00Z"],
+            ])
+        );
+    }
+
+    #[test]
+    fn covers_a_later_revocation_beside_an_expired_block() {
+        for (user, created_at, expected) in [
+            ("alice", "2027-01-03T00:00:00Z", "2027-01-03T00:00:00Z"),
+            // A new login must work at once.
+            ("alice", "2027-01-05T11:59:50Z", "2027-01-05T11:59:00Z"),
+            ("bob", "2027-01-03T00:00:00Z", "2026-12-31T23:59:00Z"),
+        ] {
+            let expired = block(Some("2027-01-01T00:00:00Z"), "a");
+
+            let replacements = replace(&[expired, revocation(user, created_at)]);
+
+            assert_eq!(replacements[0], json!([{"user": "alice"}, expected]));
+        }
+    }
+
+    #[test]
+    fn plain_revocation_is_not_replaced() {
+        let plain = revocation("alice", "2027-01-03T00:00:00Z");
+
+        assert_eq!(replace(&[plain]), json!([]));
+    }
+
+    #[test]
+    fn replacement_lasts_as_long_as_the_logins_that_it_denies() {
+        let spec = replacement(Target::User("alice".into()), 1_790_000_000);
+
+        assert_eq!(
+            json!(spec),
+            json!({
+                "target": {"user": "alice"},
+                "loggedInBefore": "2026-09-21T14:12:20Z",
+                "reason": "this login is from before a block was lifted",
+                "expiresAt": "2026-10-21T14:13:20Z",
+            })
         );
     }
 }

@@ -8,9 +8,10 @@ use gatepass_client::error::Error;
 use gatepass_client::os::runtime::block_on;
 use gatepass_terminal::Screen;
 use serde_json::{Value, json};
+use time::OffsetDateTime;
 use tokio::time::{Instant, sleep};
 
-use super::lift::{self, Replacements, name_of};
+use super::lift::{self, name_of};
 use super::store::{Kubectl, Store};
 use super::{RevocationError, targets, typed};
 use crate::cli::UnrevokeArgs;
@@ -27,6 +28,8 @@ pub(super) struct Deletion {
     pub(super) replacements: Vec<String>,
     /// The revocations that still exist, although they were deleted.
     pub(super) kept: Vec<String>,
+    /// The other blocks of the deleted blocks' targets.
+    pub(super) remaining_blocks: Vec<String>,
 }
 
 /// Deletes the named revocations, or all revocations of one target.
@@ -50,10 +53,13 @@ pub fn unrevoke(command: &UnrevokeArgs, out: &mut impl Write) -> Result<(), Erro
         return Ok(());
     }
 
-    let undo = CommandLine::new("unrevoke")
-        .arguments(&deletion.replacements)
-        .with_connection(&command.connection);
-    let text = lift::describe(&undo);
+    let unrevoke = |names| {
+        let line = CommandLine::new("unrevoke").arguments(names);
+        line.with_connection(&command.connection)
+    };
+    let others = &deletion.remaining_blocks;
+    let lift_others = (!others.is_empty()).then(|| unrevoke(others));
+    let text = lift::describe(&unrevoke(&deletion.replacements), lift_others.as_ref());
     let text = Screen::stdout().map_or(text.clone(), |screen| screen.wrap_message(&text));
     writeln!(out, "{text}").map_err(Error::Output)
 }
@@ -89,20 +95,37 @@ pub(super) async fn delete<S: Store>(
     names: &[String],
     replacement_name: &str,
 ) -> Result<Deletion, S::Error> {
-    let mut deletion = Deletion::default();
-    if let Some(replacements) = Replacements::new(replacement_name, objects) {
-        let now = store.server_time(&replacements.clock_probe()).await?;
-        let revocations = replacements.build(now);
-        let new_objects = Vec::from_iter(revocations.iter().map(|it| json!(it)));
-        store.create(&new_objects, false).await?;
+    // Any replacement serves to ask for the API server's time. With a local clock that is behind,
+    // the replacements would let the earlier logins in.
+    let drafts = lift::replacements(replacement_name, objects, OffsetDateTime::UNIX_EPOCH);
+    let Some(probe) = drafts.first() else {
+        return Ok(Deletion {
+            kept: delete_and_wait(store, names).await?,
+            ..Deletion::default()
+        });
+    };
+    let now = store.server_time(probe).await?;
 
-        deletion.replacements = revocations.into_iter().map(|it| it.metadata.name).collect();
-        sleep(lift::RESOLUTION).await;
-    }
+    let replacements = lift::replacements(replacement_name, objects, now);
+    let new_objects = Vec::from_iter(replacements.iter().map(|it| json!(it)));
+    store.create(&new_objects, false).await?;
+    sleep(lift::RESOLUTION).await;
 
+    let kept = delete_and_wait(store, names).await?;
+    let stored = store.try_list().await.unwrap_or_default();
+    Ok(Deletion {
+        replacements: replacements
+            .into_iter()
+            .map(|it| it.metadata.name)
+            .collect(),
+        kept,
+        remaining_blocks: lift::remaining_blocks(objects, &stored, now),
+    })
+}
+
+async fn delete_and_wait<S: Store>(store: &S, names: &[String]) -> Result<Vec<String>, S::Error> {
     let may_remain = store.delete(names).await?;
-    deletion.kept = wait_until_gone(may_remain, async |names| store.existing(names).await).await?;
-    Ok(deletion)
+    wait_until_gone(may_remain, async |names| store.existing(names).await).await
 }
 
 /// Waits for the finalizers of deleted revocations, and returns the names that remain.

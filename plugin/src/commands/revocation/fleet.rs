@@ -36,6 +36,9 @@ struct AffectedRevocations {
     /// The revocations that `unrevoke` created in the place of blocks.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     replacements: Vec<String>,
+    /// The other blocks of the targets whose blocks `unrevoke` deleted.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    remaining_blocks: Vec<String>,
     /// `UnknownName` if the cluster has not seen the target.
     #[serde(skip_serializing_if = "Option::is_none")]
     warning: Option<&'static str>,

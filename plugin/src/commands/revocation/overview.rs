@@ -1,6 +1,7 @@
 //! The table that `revocations` shows at a terminal.
 
 use gatepass_api::pruned::PrunedJson;
+use gatepass_api::revocation::lift::is_block;
 use gatepass_api::revocation::status::Status;
 use gatepass_api::revocation::{CHECKED, Target, UNKNOWN_NAME};
 use gatepass_client::os::clock::from_rfc3339;
@@ -9,7 +10,7 @@ use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 use time::{Duration, OffsetDateTime};
 
-use super::lift::{is_block, is_replacement, name_of};
+use super::lift::{is_replacement, name_of};
 use crate::output::cell;
 
 const TITLES: [&str; 6] = ["NAME", "TARGET", "BLOCK", "EXPIRES", "STATUS", "REASON"];

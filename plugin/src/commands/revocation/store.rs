@@ -35,6 +35,11 @@ pub(super) trait Store {
 
     async fn list(&self) -> Result<Vec<Value>, Self::Error>;
 
+    /// Like [`Self::list`], for an operator who need not have that permission.
+    async fn try_list(&self) -> Option<Vec<Value>> {
+        self.list().await.ok()
+    }
+
     /// Returns the names of the revocations that a finalizer may have kept.
     async fn delete(&self, names: &[String]) -> Result<Vec<String>, Self::Error>;
 

@@ -257,11 +257,7 @@ impl Model {
                 Revoked::Credential(id) => credential == Some(id),
             };
             // *Lift a block*: the logins from before its end stay out.
-            let last_login = match revocation.is_block {
-                true => revocation.expires_at,
-                false => revocation.created_at + 60,
-            };
-            let covers_login = session.login_time <= last_login;
+            let covers_login = session.login_time <= revocation.last_login();
             // A replacement names a UID without its provider.
             let shares_uid = User::ALL
                 .into_iter()
@@ -553,13 +549,11 @@ impl Model {
         }
 
         let deleted: Vec<_> = self.revocations.extract_if(.., |it| is_match(it)).collect();
+        let has_block = deleted.iter().any(|revocation| revocation.is_block);
         for revocation in deleted {
-            if revocation.is_block {
-                self.revocations.push(Revocation {
-                    expires_at: revocation.expires_at.min(self.now),
-                    is_lifted: true,
-                    ..revocation.clone()
-                });
+            // The replacement of a block also covers what is deleted with it.
+            if has_block && revocation.has_effect(self.now) {
+                self.revocations.push(revocation.replacement(self.now));
             }
             self.deleted.push((self.now, revocation));
         }
@@ -608,6 +602,23 @@ impl Revocation {
     /// An expired block still denies the earlier logins.
     fn has_effect(&self, now: i64) -> bool {
         self.is_block || now < self.expires_at
+    }
+
+    fn last_login(&self) -> i64 {
+        match self.is_block {
+            true => self.expires_at,
+            false => self.created_at + 60,
+        }
+    }
+
+    /// What denies the same logins until `now`, and no later ones.
+    fn replacement(&self, now: i64) -> Self {
+        Self {
+            is_block: true,
+            is_lifted: true,
+            expires_at: self.last_login().min(now),
+            ..self.clone()
+        }
     }
 }
 

@@ -19,7 +19,7 @@ use futures_util::future::join_all;
 use futures_util::{FutureExt as _, stream};
 use gatepass_api::revocation::spread::{ReportedAccount, Spread, companion, to_object};
 use gatepass_api::revocation::verdict::Report;
-use gatepass_api::revocation::{LOGIN_LEEWAY, Revocation, RevocationSpec, Target, lift};
+use gatepass_api::revocation::{Revocation, RevocationSpec, Target, lift};
 use gatepass_core::flows::credential::GatewayCredential;
 use gatepass_core::policy::revocation::{Mode, RevocationCache};
 use gatepass_core::timestamp::Timestamp;
@@ -500,37 +500,34 @@ impl World {
         Report::new(revocations, &join_all(statuses).await, accounts, is_exact)
     }
 
-    /// The steps of `plugin/src/commands/revocation/lift.rs`.
+    /// The steps of `plugin/src/commands/revocation/deletion.rs`.
     pub(super) fn unrevoke(&mut self, target: &Target, cluster: ClusterName) {
-        let api_server = &self.api_servers[cluster as usize];
-        for Revocation { metadata, spec, .. } in api_server.revocations() {
-            if spec.target != *target || metadata.name.starts_with(lift::NAME_PREFIX) {
-                continue;
-            }
+        let objects = self.revocations_of(target, cluster);
+        let now = self.now();
+        let mut state = self.api_servers[cluster as usize].state();
 
-            let status = api_server.state().objects[&metadata.name]["status"].clone();
-            let status = serde_json::from_value(status).unwrap_or_default();
-            let expiry = spec
-                .expires_at
-                .as_deref()
-                .and_then(Timestamp::parse_rfc3339);
-            let end = (self.clock)().min(expiry.unwrap_or(Timestamp::MAX));
-            let targets = spec.block_issuance.then(|| lift::targets(target, &status));
-
-            for target in targets.into_iter().flatten() {
-                self.revocation_count += 1;
-                let name = format!("{}{}", lift::NAME_PREFIX, self.revocation_count);
-                let spec = RevocationSpec {
-                    target,
-                    logged_in_before: Some(end.add_seconds(-LOGIN_LEEWAY).to_rfc3339()),
-                    block_issuance: false,
-                    reason: None,
-                    expires_at: None,
-                };
-                let object = json!(Revocation::new(name.clone(), spec));
-                api_server.state().insert(&name, object);
-            }
-            api_server.state().delete(&metadata.name);
+        for spec in lift::replacements(&objects, now) {
+            self.revocation_count += 1;
+            let name = format!("{}{}", lift::NAME_PREFIX, self.revocation_count);
+            state.insert(&name, json!(Revocation::new(name.clone(), spec)));
+        }
+        for object in &objects {
+            state.delete(name_of(object));
         }
     }
+
+    /// The objects of a target, without the replacements of blocks.
+    fn revocations_of(&self, target: &Target, cluster: ClusterName) -> Vec<Value> {
+        let state = self.api_servers[cluster as usize].state();
+        let objects = state.objects.values();
+        objects
+            .filter(|object| object["spec"]["target"] == json!(target))
+            .filter(|object| !name_of(object).starts_with(lift::NAME_PREFIX))
+            .cloned()
+            .collect()
+    }
+}
+
+fn name_of(object: &Value) -> &str {
+    object["metadata"]["name"].as_str().unwrap()
 }

@@ -73,22 +73,28 @@ pub fn unrevoke(
     let receipt = Receipt::new(command_line, &command.connection, output, results);
     receipt.print(system.ui, out, |rows, out| print_outcomes(rows, out))?;
 
+    let rows = &receipt.clusters;
     if output == OutputFormat::Text
-        && let Some(undo) = undo_command(command, &receipt.clusters)
+        && let Some(undo) = unrevoke_command(command, rows, |it| &it.replacements)
     {
-        system.ui.say(&lift::describe(&undo));
+        let lift_others = unrevoke_command(command, rows, |it| &it.remaining_blocks);
+        system.ui.say(&lift::describe(&undo, lift_others.as_ref()));
     }
     Ok(())
 }
 
-/// The command that deletes the replacements of the lifted blocks, if there are any.
-fn undo_command(command: &UnrevokeArgs, rows: &[Row<AffectedRevocations>]) -> Option<CommandLine> {
+/// The command that deletes the revocations that `select` finds in the rows, if there are any.
+fn unrevoke_command(
+    command: &UnrevokeArgs,
+    rows: &[Row<AffectedRevocations>],
+    select: fn(&AffectedRevocations) -> &Vec<String>,
+) -> Option<CommandLine> {
     let mut names = BTreeSet::new();
     let mut contexts = Vec::new();
     for Row { cluster, reply, .. } in rows {
-        let replacements = &reply.details.as_ref()?.replacements;
-        if !replacements.is_empty() {
-            names.extend(replacements.iter().cloned());
+        let selected = select(reply.details.as_ref()?);
+        if !selected.is_empty() {
+            names.extend(selected.iter().cloned());
             contexts.push(cluster.as_str());
         }
     }
@@ -123,6 +129,7 @@ async fn delete(
     let details = AffectedRevocations {
         revocations,
         replacements: deletion.replacements,
+        remaining_blocks: deletion.remaining_blocks,
         ..AffectedRevocations::default()
     };
     if deletion.kept.is_empty() {

@@ -157,6 +157,10 @@ impl Store for Kubectl<'_> {
         self.run_get(&[], Show::Messages).await
     }
 
+    async fn try_list(&self) -> Option<Vec<Value>> {
+        self.run_get(&[], Show::Login).await.ok()
+    }
+
     async fn delete(&self, names: &[String]) -> Result<Vec<String>, RevocationError> {
         self.run_delete(names, &[], Show::Everything).await?;
         Ok(names.to_vec())
