@@ -32,7 +32,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: The cluster has over 2,000 revocations, which makes them slower to read during an incident
-      description: Look for a job that blocks the same users again and again, with `kubectl gatepass revocations`. See docs/revocation.md.
+      description: Look for a job that blocks the same users again and again, and remove the old blocks of leavers. See docs/revocation.md#remove-old-blocks.
   - alert: GatepassAuditRefused
     expr: increase(gatepass_certificates_total{outcome="audit_unavailable"}[10m]) > 0
     labels: {severity: critical}

@@ -1,6 +1,6 @@
 # RBAC rules. Both the chart and `gatepass-issuer init --kubeconfig` create their roles from this file.
 
-# The issuer reads revocations, creates one when a user logs out, and deletes expired ones.
+# The issuer reads revocations, creates one when a user logs out or a block is deleted, and deletes expired ones.
 issuer:
 - apiGroups: [gatepass.dev]
   resources: [revocations]

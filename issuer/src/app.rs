@@ -90,9 +90,18 @@ impl App {
         (app, outbox)
     }
 
-    /// Keeps the revocation cache up to date, and writes statuses. Returns only if a task panics.
+    /// Keeps the revocation cache up to date, writes statuses, and replaces the blocks that end.
+    /// Returns only if a task panics.
     pub(crate) fn watch_revocations(&self) -> impl Future<Output = ()> + use<> {
-        Arc::clone(&self.statuses).run(Arc::clone(&self.view))
+        let watch = Arc::clone(&self.statuses).run(Arc::clone(&self.view));
+        let writer = Writer::new(Arc::clone(&self.view));
+        async move {
+            tokio::select! {
+                biased;
+                () = watch => {}
+                () = writer.store_replacements_forever() => {}
+            }
+        }
     }
 
     /// Returns the services for a gateway.

@@ -7,6 +7,7 @@
 #   metadata: {name: stolen-laptop-alice}
 #   spec:
 #     target: {user: alice}
+#     blockIssuance: true
 #     reason: laptop stolen, ticket 4711
 #
 # `kubectl explain revocation.spec` describes all fields.
@@ -40,7 +41,6 @@ spec:
     - {name: Reason, type: string, jsonPath: .spec.reason}
     - name: Status
       type: string
-      priority: 1
       jsonPath: .status.conditions[?(@.type=="Accepted")].reason
       description: >-
         The status that the issuer reports. Checked: the revocation is in effect. UnknownName: it is in effect, but no issuer has seen its
@@ -58,7 +58,8 @@ spec:
         description: >-
           A Revocation denies access to a user, group, session or certificate. It applies to credentials from logins up to loggedInBefore,
           and prevents their renewal. It takes effect within two seconds, at the gateway and at every API server that uses the issuer's
-          authorization webhook. A new login restores access, unless blockIssuance is set. Delete the object to undo the revocation.
+          authorization webhook. A new login restores access, unless blockIssuance is set. Deleting the object undoes the revocation, except
+          for a block: the issuer replaces that with revocations named lifted-…, so that only new logins work.
         required: [spec]
         properties:
           apiVersion:
@@ -173,7 +174,9 @@ spec:
               blockIssuance:
                 type: boolean
                 default: false
-                description: Whether later logins are also refused. Defaults to false.
+                description: >-
+                  Whether later logins are also refused, which makes the revocation a block. Set it for a stolen laptop, whose browser may
+                  be able to log in again. Defaults to false.
               reason:
                 type: string
                 description: The reason that denied users see in the error message. At most 1024 bytes.

@@ -4,8 +4,9 @@
 //! to fail closed. `view/watch.rs` confirms the view while the cluster is healthy, and
 //! `view/slow_checks.rs` while it is not. Both pass their results to the `mirror`, and `progress`
 //! has the rule for what a result proves. The [`Writer`] creates revocations, and `view/sweep.rs`
-//! deletes them.
+//! deletes them. `blocks` keeps the earlier logins out after a block has ended.
 
+mod blocks;
 mod change_log;
 mod failure;
 mod mirror;

@@ -12,6 +12,7 @@ use serde_json::json;
 
 use super::names::{machine_as, rename};
 use crate::assertions::assert_contains;
+use crate::deploy::manual::block_with;
 use crate::fleet::allow_revoking;
 
 static DIRS: TestDirs = TestDirs::new("blocks");
@@ -142,6 +143,44 @@ fn lifting_a_block_uses_the_clock_of_the_api_server() {
 
     laptop(&world, "new", "ann");
     assert!(!gets_in(&stolen));
+}
+
+#[test]
+#[ignore = "node: needs jq"]
+fn manual_removes_old_blocks_and_only_their_replacements() {
+    let world = World::behind_gateway_with(&DIRS, "old-blocks", &[]);
+    let names = || world.cluster.admin_ok(&["get", "revocations", "-o=name"]);
+    let count_replacements = || names().matches("lifted-by-issuer-").count();
+    rename(&world, "ann", "ann");
+    laptop(&world, "ann", "ann");
+    for user in ["ann", "bob", "cy"] {
+        let block = json!({"target": {"user": user}, "blockIssuance": true});
+        world.cluster.revoke(user, &block);
+        let wait = ["wait", "--for=condition=Accepted", "revocation", user];
+        world.cluster.admin_ok(&wait);
+    }
+
+    let admin = world.machine("admin");
+    let run_block_with = |text| {
+        let mut shell = admin.command("bash");
+        shell
+            .args(["-ec", &block_with("docs/revocation.md", text)])
+            .current_dir(&world.dir)
+            .env("KUBECONFIG", world.cluster.admin_kubeconfig());
+        admin.run(&mut shell).expect_ok();
+    };
+    std::fs::write(world.dir.join("leavers.txt"), "ann\n").expect("the directory is writable");
+
+    run_block_with("leavers.txt");
+    world.cluster.admin_ok(&["delete", "revocation", "bob"]);
+    until("both names and Ann's account are replaced", || {
+        count_replacements() == 3
+    });
+    run_block_with("xargs");
+
+    let users = "--output=jsonpath={.items[*].spec.target.*}";
+    let users = world.cluster.admin_ok(&["get", "revocations", users]);
+    assert_eq!(users, "cy bob");
 }
 
 #[test]

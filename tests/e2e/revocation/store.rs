@@ -180,6 +180,7 @@ fn kubectl_describes_revocations() {
             "BLOCKS LOGIN",
             "EXPIRES",
             "REASON",
+            "STATUS",
             "AGE"
         ]
     );

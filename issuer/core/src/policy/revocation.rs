@@ -13,6 +13,7 @@ mod view;
 use std::time::Duration;
 
 pub use cache::{CacheWriter, MAX_VIEW_AGE, Mode, RevocationCache, StaleView};
+use gatepass_api::revocation::lift::ISSUER_NAME_PREFIX;
 use gatepass_api::revocation::status::Account;
 use gatepass_api::revocation::{
     MAX_REASON, MAX_SESSION_SECONDS, RevocationSpec, Target, TargetError,
@@ -20,6 +21,7 @@ use gatepass_api::revocation::{
 pub use view::{Denial, IssuanceDenial, LoginSession, Principal, RevocationView};
 
 use crate::timestamp::Timestamp;
+use crate::token::ids;
 
 /// The maximum configurable `session.maxAge`.
 const MAX_SESSION_AGE: Duration = Duration::from_secs(MAX_SESSION_SECONDS);
@@ -150,6 +152,17 @@ impl<'a> ValidRevocation<'a> {
     pub fn logged_in_before(&self) -> Timestamp {
         self.logged_in_before
     }
+}
+
+/// The name of the revocation with which an issuer replaces the blocks of `target`. Each target has
+/// only one, so a tool that recreates its blocks at each sync does not pile them up.
+pub fn replacement_name(target: &Target) -> String {
+    let provider = match target {
+        Target::Subject(subject) => subject.issuer.as_str(),
+        _ => "",
+    };
+    let hash = ids::hash(&[target.kind(), provider, target.value()]);
+    format!("{ISSUER_NAME_PREFIX}{hash}")
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The time by which old objects are deleted.
+//! The API server's time, by which old objects are deleted and blocks end.
 
 use std::time::Duration;
 
@@ -36,16 +36,21 @@ pub enum SweepError {
 /// relied on one clock and that clock ran ahead, it would delete revocations for all replicas before
 /// they expire.
 pub async fn verified_server_time(client: &Client, clock: &Clock) -> Result<Timestamp, SweepError> {
-    let request = Request::get("/version").body(Body::empty());
-    let response = client.send(request.expect("the request is valid")).await?;
-
-    let date = response.headers().get(header::DATE);
-    let date = date.and_then(|date| OffsetDateTime::parse(date.to_str().ok()?, &Rfc2822).ok());
-    let time = Timestamp::from_unix(date.ok_or(SweepError::MissingDate)?.unix_timestamp());
+    let time = server_time(client).await?;
 
     let now = clock();
     if now.abs_diff(time) > MAX_CLOCK_SKEW {
         return Err(SweepError::ClockSkew(now.to_unix() - time.to_unix()));
     }
     Ok(time)
+}
+
+pub(crate) async fn server_time(client: &Client) -> Result<Timestamp, SweepError> {
+    let request = Request::get("/version").body(Body::empty());
+    let response = client.send(request.expect("the request is valid")).await?;
+
+    let date = response.headers().get(header::DATE);
+    let date = date.and_then(|date| OffsetDateTime::parse(date.to_str().ok()?, &Rfc2822).ok());
+    let date = date.ok_or(SweepError::MissingDate)?;
+    Ok(Timestamp::from_unix(date.unix_timestamp()))
 }

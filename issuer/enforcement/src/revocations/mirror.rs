@@ -5,8 +5,11 @@ use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex};
 
 use gatepass_core::policy::revocation::{CacheWriter, RevocationView};
+use gatepass_core::timestamp::Timestamp;
 use gatepass_transport::sync::lock;
+use tokio::sync::Notify;
 
+use super::blocks::{Blocks, ListedBlocks, Moment, Replacement};
 use super::change_log::{self, ChangeLog};
 use super::progress::{Check, Progress, Reading};
 use super::revocation_object::RevocationObject;
@@ -19,6 +22,7 @@ pub(super) struct Mirror {
     clock: Clock,
     state: Mutex<State>,
     pub(super) change_log: ChangeLog,
+    has_unstored: Notify,
 }
 
 #[derive(Default)]
@@ -27,6 +31,8 @@ struct State {
     invalid_names: HashSet<String>,
     /// By name, this replica's writes that the watch or a list has yet to deliver.
     own_writes: HashMap<String, RevocationObject>,
+    blocks: Blocks,
+    confirmed_at: Timestamp,
 }
 
 /// The contents of a list.
@@ -35,12 +41,14 @@ pub(super) struct Snapshot {
     view: RevocationView,
     invalid_names: HashSet<String>,
     for_change_log: change_log::Snapshot,
+    blocks: ListedBlocks,
 }
 
 impl Snapshot {
     pub(super) fn add(&mut self, revocation: &RevocationObject) {
         apply(revocation, &mut self.view, &mut self.invalid_names);
         self.for_change_log.add(revocation);
+        self.blocks.add(revocation);
     }
 
     pub(super) fn len(&self) -> usize {
@@ -55,6 +63,7 @@ impl Mirror {
             change_log: ChangeLog::new(Arc::clone(&clock)),
             clock,
             state: Mutex::default(),
+            has_unstored: Notify::new(),
         }
     }
 
@@ -105,6 +114,10 @@ impl Mirror {
             for revocation in state.own_writes.values() {
                 snapshot.add(revocation);
             }
+            let moment = self.moment(state);
+            state
+                .blocks
+                .follow_list(snapshot.blocks, &mut snapshot.view, moment);
 
             // Swap instead of assigning, so that the old contents are dropped after the locks are
             // released.
@@ -130,6 +143,7 @@ impl Mirror {
             }
 
             state.advance_to(version);
+            let moment = self.moment(state);
             let newer_write = state.own_writes.get(&revocation.name);
             self.cache.update(|view| {
                 if is_deleted {
@@ -141,6 +155,12 @@ impl Mirror {
                 if let Some(newer) = newer_write {
                     apply(newer, view, &mut state.invalid_names);
                 }
+
+                // This is part of the same update, so that no request sees a gap.
+                let current = newer_write.or((!is_deleted).then_some(revocation));
+                state
+                    .blocks
+                    .follow_event(&revocation.name, current, view, moment);
             });
 
             match newer_write {
@@ -177,6 +197,36 @@ impl Mirror {
         });
     }
 
+    /// Waits until there are replacements of blocks to store, and returns their names.
+    pub(super) async fn unstored_replacements(&self) -> Vec<String> {
+        loop {
+            let names = lock(&self.state).blocks.unstored_names();
+            if !names.is_empty() {
+                return names;
+            }
+            self.has_unstored.notified().await;
+        }
+    }
+
+    pub(super) fn unstored_replacement(&self, name: &str) -> Option<Replacement> {
+        lock(&self.state).blocks.unstored(name).cloned()
+    }
+
+    /// Records that a replacement is stored, unless another block of its target has ended since.
+    pub(super) fn mark_stored(&self, name: &str, replacement: &Replacement) {
+        let blocks = &mut lock(&self.state).blocks;
+        if blocks.unstored(name) == Some(replacement) {
+            self.cache.update(|view| blocks.forget(name, view));
+        }
+    }
+
+    fn moment(&self, state: &State) -> Moment {
+        Moment {
+            now: (self.clock)(),
+            confirmed_at: state.confirmed_at,
+        }
+    }
+
     pub(super) fn mark_disconnected(&self, reason: &'static str) {
         self.cache.mark_disconnected(reason);
     }
@@ -188,7 +238,11 @@ impl Mirror {
 
         self.cache.set_invalid_count(state.invalid_names.len());
         if let Some(time) = state.progress.take_confirmation() {
+            state.confirmed_at = time;
             self.cache.mark_synced(time);
+        }
+        if state.blocks.has_unstored() {
+            self.has_unstored.notify_one();
         }
         result
     }
@@ -228,7 +282,6 @@ fn remove(revocation: &RevocationObject, view: &mut RevocationView) {
 #[cfg(test)]
 mod tests {
     use gatepass_core::policy::revocation::{Mode, RevocationCache};
-    use gatepass_core::timestamp::Timestamp;
     use serde_json::json;
 
     use super::*;

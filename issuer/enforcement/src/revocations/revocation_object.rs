@@ -21,7 +21,7 @@ const MAX_ERROR_LEN: usize = 300;
 #[derive(Clone, Debug)]
 pub struct RevocationObject {
     pub name: String,
-    uid: String,
+    pub(super) uid: String,
     pub version: String,
     pub generation: Option<i64>,
     pub created_at: Option<Timestamp>,

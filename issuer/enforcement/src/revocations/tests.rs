@@ -1,3 +1,4 @@
+mod blocks;
 mod connections;
 mod incidents;
 mod odd_objects;

@@ -28,7 +28,7 @@ pub struct View {
     pub(super) revocations: Arc<RevocationCache>,
     pub(super) mirror: Mirror,
     slow_checks: SlowChecks,
-    clock: Clock,
+    pub(super) clock: Clock,
 }
 
 impl View {

@@ -1,5 +1,7 @@
 //! Writes revocations.
 
+mod replacements;
+
 use std::sync::Arc;
 
 use gatepass_api::revocation::{GROUP, KIND, RevocationSpec, VERSION};

@@ -2,6 +2,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Bound::{Included, Unbounded};
 use std::time::Duration;
 
+use gatepass_api::revocation::lift::ISSUER_NAME_PREFIX;
 use gatepass_api::revocation::status::Account;
 use gatepass_api::revocation::{LOGIN_LEEWAY, Target};
 
@@ -79,12 +80,14 @@ enum Logins {
 impl DenyRule {
     fn new(name: &str, revocation: &ValidRevocation<'_>) -> Self {
         let spec = revocation.spec;
+        let cutoff = revocation.logged_in_before.add_seconds(LOGIN_LEEWAY);
         Self {
             name: name.into(),
             denied_logins: match spec.target {
                 _ if spec.block_issuance => Logins::All,
                 Target::Session(_) => Logins::OfSession,
-                _ => Logins::UpTo(revocation.logged_in_before.add_seconds(LOGIN_LEEWAY)),
+                _ if name.starts_with(ISSUER_NAME_PREFIX) => Logins::UpToEndOfBlock(cutoff),
+                _ => Logins::UpTo(cutoff),
             },
             expires_at: revocation.expires_at.unwrap_or(Timestamp::MAX),
             obsolete_at: revocation.obsolete_at(),
@@ -282,6 +285,21 @@ impl RevocationView {
             .map(|rule| &*rule.name)
     }
 
+    /// The names of the plain revocations of `target` that deny a login at `login_time`.
+    pub fn revocations_denying(
+        &self,
+        target: &Target,
+        login_time: Timestamp,
+        now: Timestamp,
+    ) -> Vec<&str> {
+        let (kind, key) = index_key(target);
+        self.unexpired_rules(kind, &key, now)
+            .filter(|rule| rule.provider.is_none() && !matches!(rule.denied_logins, Logins::All))
+            .filter(|rule| rule.denied_logins.contains(Some(login_time)))
+            .map(|rule| &*rule.name)
+            .collect()
+    }
+
     /// Whether the named revocation extends to the account with this subject ID.
     pub fn extends_to(&self, name: &str, subject_id: &str) -> bool {
         let mut rules = self.rules_for(Kind::Subject, subject_id);
@@ -407,17 +425,21 @@ impl RevocationView {
         })
     }
 
-    fn unexpired_rules(
-        &self,
+    fn unexpired_rules<'a>(
+        &'a self,
         kind: Kind,
         key: &str,
         now: Timestamp,
-    ) -> impl Iterator<Item = &DenyRule> {
+    ) -> impl Iterator<Item = &'a DenyRule> + use<'a> {
         self.rules_for(kind, key)
             .filter(move |rule| now < rule.expires_at)
     }
 
-    fn rules_for(&self, kind: Kind, key: &str) -> impl Iterator<Item = &DenyRule> {
+    fn rules_for<'a>(
+        &'a self,
+        kind: Kind,
+        key: &str,
+    ) -> impl Iterator<Item = &'a DenyRule> + use<'a> {
         let rules = self.rules.get(&kind).and_then(|rules| rules.get(key));
         rules.into_iter().flatten()
     }

@@ -118,6 +118,10 @@ pub(super) enum Event {
     BlockExact(Target, Selection, i64),
     Retry,
     Unrevoke(Target, Selection),
+    /// Deletes the target's blocks, as `kubectl delete` or a prune does.
+    DeleteBlocks(Target, Selection),
+    /// Sets `blockIssuance` to false in the target's blocks.
+    EditBlocks(Target, Selection),
     Restart(Replica),
     CutOff(Replica),
     Reconnect(Replica),
@@ -183,6 +187,12 @@ impl fmt::Display for Event {
             ),
             Self::Unrevoke(target, selection) => {
                 write!(f, "the operator unrevokes {target} {selection}")
+            }
+            Self::DeleteBlocks(target, selection) => {
+                write!(f, "the blocks of {target} are deleted {selection}")
+            }
+            Self::EditBlocks(target, selection) => {
+                write!(f, "the blocks of {target} become revocations {selection}")
             }
             Self::Restart(replica) => write!(f, "{replica} restarts"),
             Self::CutOff(replica) => write!(f, "{replica} can no longer read revocations"),

@@ -225,6 +225,17 @@ impl History {
                     }
                 }
             }
+            Event::DeleteBlocks(target, selection) | Event::EditBlocks(target, selection) => {
+                let is_edit = matches!(event, Event::EditBlocks(..));
+                if let Some((revoked, target)) = self.resolve(target, selection) {
+                    for cluster in selection.clusters() {
+                        if self.model.would_notice_an_end(cluster) {
+                            self.model.end_blocks(revoked, cluster, is_edit);
+                            self.world.end_blocks(&target, cluster, is_edit);
+                        }
+                    }
+                }
+            }
             Event::Restart(replica) => {
                 self.streams.retain(|(stream, _)| stream.replica != replica);
                 self.model.restart(replica);

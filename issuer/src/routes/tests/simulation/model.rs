@@ -18,6 +18,8 @@ const MAX_DELAY: i64 = 30;
 const RECOVERY_TIME: i64 = 15;
 /// How long a replica may need during an incident to read the revocations from the start.
 const SLOW_START_TIME: i64 = 40;
+/// How old a replacement may be that counts for a deleted block, including the age of the view.
+const MAX_LIFT_TIME: i64 = 70;
 
 /// Three-valued logic. `Maybe` means that the manual allows both outcomes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -101,6 +103,8 @@ struct Revocation {
     /// Whether this stands for the revocations that replace a lifted block, which ended at
     /// `expires_at`.
     is_lifted: bool,
+    /// The logins after this time may work, because another replacement was taken for this one.
+    uncertain_after: Option<i64>,
 }
 
 /// A replica has received these claims, in an ID token or a credential.
@@ -257,7 +261,11 @@ impl Model {
                 Revoked::Credential(id) => credential == Some(id),
             };
             // *Lift a block*: the logins from before its end stay out.
-            let covers_login = session.login_time <= revocation.last_login();
+            let is_certain = revocation
+                .uncertain_after
+                .is_none_or(|time| session.login_time <= time);
+            let covers_login = Truth::from(session.login_time <= revocation.last_login())
+                & (Maybe | is_certain.into());
             // A replacement names a UID without its provider.
             let shares_uid = User::ALL
                 .into_iter()
@@ -265,7 +273,7 @@ impl Model {
             let shares_uid = any(shares_uid.map(|user| revocation.accounts[user as usize]));
 
             (revocation.accounts[claims.user as usize] | is_target.into() | shares_uid & Maybe)
-                & covers_login.into()
+                & covers_login
                 & self.is_past(revocation.created_at)
         }))
     }
@@ -482,6 +490,7 @@ impl Model {
             expires_at: i64::MAX,
             accounts: Accounts::default(),
             is_lifted: false,
+            uncertain_after: None,
         });
     }
 
@@ -536,6 +545,7 @@ impl Model {
                 expires_at: self.now + command.seconds,
                 accounts,
                 is_lifted: false,
+                uncertain_after: None,
             });
         }
         (fails, reported)
@@ -556,6 +566,42 @@ impl Model {
                 self.revocations.push(revocation.replacement(self.now));
             }
             self.deleted.push((self.now, revocation));
+        }
+    }
+
+    /// *Lifted blocks*: the end of a block is missed unless a replica can store its replacements.
+    pub(super) fn would_notice_an_end(&self, cluster: ClusterName) -> bool {
+        let mut replicas = cluster.replicas().into_iter();
+        replicas.any(|replica| self.is_connected(replica))
+    }
+
+    /// The blocks of a target are deleted, or edited into plain revocations. *Lifted blocks.*
+    pub(super) fn end_blocks(&mut self, target: Revoked, cluster: ClusterName, is_edit: bool) {
+        let is_match = |it: &Revocation| {
+            (it.cluster, it.target) == (cluster, target) && it.is_block && !it.is_lifted
+        };
+        for revocations in self.cached.values_mut() {
+            revocations.retain(|revocation| !is_match(revocation));
+        }
+
+        let lifted = self.revocations_in(cluster).filter(|it| it.is_lifted);
+        let ends = lifted.map(|it| it.expires_at);
+        let first_recent_end = ends.filter(|end| *end >= self.now - MAX_LIFT_TIME).min();
+
+        let ended: Vec<_> = self.revocations.extract_if(.., |it| is_match(it)).collect();
+        for block in ended {
+            self.revocations.push(Revocation {
+                uncertain_after: first_recent_end.map(|end| end.max(block.created_at)),
+                ..block.replacement(self.now)
+            });
+            if is_edit {
+                self.revocations.push(Revocation {
+                    is_block: false,
+                    accounts: Accounts::default(),
+                    ..block.clone()
+                });
+            }
+            self.deleted.push((self.now, block));
         }
     }
 

@@ -176,6 +176,8 @@ fn block_follows_a_rename_across_a_restart() {
 fn block_that_is_lifted_or_expires_admits_only_new_logins() {
     for (duration, end) in [
         (ENDLESS, Unrevoke(Name("idp:zoe"), Only(North))),
+        (ENDLESS, DeleteBlocks(Name("idp:zoe"), Only(North))),
+        (ENDLESS, EditBlocks(Name("idp:zoe"), Only(North))),
         (SHORT, Wait(SHORT)),
     ] {
         replay(&[
@@ -223,5 +225,32 @@ fn handover_sustains_no_stream_of_another_account_or_of_a_lost_group() {
         Rename(Ann, "idp:ann"),
         Leave(Ann, "oncall"),
         HandOver(LAPTOP, NORTH),
+    ]);
+}
+
+#[test]
+fn deleted_block_outlasts_an_outage_and_a_restart() {
+    replay(&[
+        LogIn(LAPTOP, NORTH),
+        Block(Name("idp:ann"), Only(North), ENDLESS),
+        CutOff(NORTH),
+        DeleteBlocks(Name("idp:ann"), Only(North)),
+        LogIn(DESKTOP, Replica(North, 1)),
+        Reconnect(NORTH),
+        Restart(Replica(North, 1)),
+        Wait(12),
+    ]);
+}
+
+#[test]
+fn lifting_an_expired_block_keeps_a_later_revocation() {
+    replay(&[
+        LogIn(DESKTOP, NORTH),
+        Block(Name("idp:ann"), Only(North), SHORT),
+        Wait(SHORT),
+        LogIn(LAPTOP, NORTH),
+        Revoke(Name("idp:ann"), Only(North), LONG),
+        Unrevoke(Name("idp:ann"), Only(North)),
+        LogIn(DESKTOP, NORTH),
     ]);
 }

@@ -516,6 +516,21 @@ impl World {
         }
     }
 
+    pub(super) fn end_blocks(&self, target: &Target, cluster: ClusterName, is_edit: bool) {
+        let objects = self.revocations_of(target, cluster);
+        let mut state = self.api_servers[cluster as usize].state();
+
+        for block in objects.iter().filter(|object| lift::is_block(object)) {
+            if is_edit {
+                let mut edited = block.clone();
+                edited["spec"]["blockIssuance"] = false.into();
+                state.insert(name_of(block), edited);
+            } else {
+                state.delete(name_of(block));
+            }
+        }
+    }
+
     /// The objects of a target, without the replacements of blocks.
     fn revocations_of(&self, target: &Target, cluster: ClusterName) -> Vec<Value> {
         let state = self.api_servers[cluster as usize].state();
