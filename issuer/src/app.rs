@@ -18,6 +18,7 @@ use gatepass_enforcement::kubernetes::clients::Clients;
 use gatepass_enforcement::metrics::Metrics;
 use gatepass_enforcement::revocations::{RevocationRecorder, View, Writer};
 
+use crate::accounts::Accounts;
 use crate::config::active::SharedConfig;
 use crate::detached::DetachedTasks;
 use crate::kubernetes::claim::Claims;
@@ -64,7 +65,15 @@ impl App {
         let (notifier, outbox) = Notifier::new(Arc::clone(&config), Arc::clone(&metrics));
         let revocations = cache.as_reader();
         let view = Arc::new(View::new(clients, cache, Arc::clone(&clock)));
-        let statuses = StatusReporter::new(clients, Arc::clone(&revocations), Arc::clone(&clock));
+        let active = Arc::clone(&config);
+        let providers = move || active.load().cluster.providers().map(Into::into).collect();
+        let accounts = Arc::new(Accounts::new(providers, Arc::clone(&clock)));
+        let statuses = StatusReporter::new(
+            clients,
+            Arc::clone(&revocations),
+            accounts,
+            Arc::clone(&clock),
+        );
         let active = Arc::clone(&config);
         statuses.check_prefixes(Box::new(move || Arc::clone(&active.load().cluster)));
         let recorder = view.record_changes(audit.clone(), config.load().cluster.id.clone());

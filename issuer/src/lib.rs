@@ -18,12 +18,14 @@
 //! | [`config`] | `issuer.yaml`, the objects built from it, and reloading |
 //! | [`ca`] | signers, key generation and pod certificates |
 //! | [`statuses`] | writes the status of revocations, including the accounts of a block |
+//! | `accounts` | the users that the replicas have seen, and the record that they share |
 //! | [`kubernetes`], [`oidc`], [`peers`] | calls to the API server, identity providers and replicas |
 //! | `detached` | runs work that outlives its request |
 //! | [`telemetry`] | the log, and findings |
 //!
 //! This crate may depend on every other crate under `issuer/`, and on none under `plugin/`.
 
+mod accounts;
 pub mod app;
 pub mod ca;
 pub mod cli;

@@ -1,6 +1,6 @@
 use std::fmt;
 
-use crate::revocation::is_session_id;
+use crate::revocation::{is_session_id, subject_id_of};
 
 /// The prefix of every group that is reserved for Gatepass.
 pub const GROUP_PREFIX: &str = "gatepass:";
@@ -60,9 +60,7 @@ impl<'a> Marker<'a> {
 
     /// The subject ID, which identifies the user's account and is the first half of the session ID.
     pub fn subject_id(&self) -> &'a str {
-        self.session
-            .split_once('-')
-            .map_or(self.session, |(subject, _)| subject)
+        subject_id_of(self.session)
     }
 }
 

@@ -184,6 +184,11 @@ impl Target {
         }
     }
 
+    /// Whether the target is a name or an ID of one user's account.
+    pub fn is_of_account(&self) -> bool {
+        matches!(self, Self::User(_) | Self::Uid(_) | Self::Subject(_))
+    }
+
     /// Checks the length and form of the target, and that its name is not reserved.
     pub fn check(&self) -> Result<(), TargetError> {
         let check_length = |text: &str, label| {
@@ -229,6 +234,11 @@ pub fn is_session_id(text: &str) -> bool {
         |id: &str| id.len() == 26 && id.bytes().all(|b| matches!(b, b'a'..=b'z' | b'2'..=b'7'));
     text.split_once('-')
         .is_some_and(|(subject, login)| is_id(subject) && is_id(login))
+}
+
+/// The subject ID of a session's account, which is the first half of the session ID.
+pub fn subject_id_of(session: &str) -> &str {
+    session.split_once('-').map_or(session, |(id, _)| id)
 }
 
 /// Whether `text` is the credential ID of an X.509 certificate, as the API server writes it.

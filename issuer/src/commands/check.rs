@@ -1,6 +1,7 @@
 //! The `check --online` command: probes the services that logins and kubectl depend on, and reports
 //! what would fail.
 
+mod accounts;
 pub(super) mod algorithms;
 mod direct;
 mod extra;
@@ -38,7 +39,9 @@ use k8s_openapi::api::authorization::v1::{ResourceAttributes, SelfSubjectAccessR
 use kube::api::{Api, PostParams};
 use tokio_rustls::rustls;
 
+use crate::accounts::AccountRecord;
 use crate::ca::signer::Signer;
+use crate::commands::init;
 use crate::config::{Configuration, RuntimeConfig};
 use crate::kubernetes::kubeconfig::{ConnectError, client_config};
 use crate::kubernetes::sudo_requests::SudoRequests;
@@ -271,6 +274,14 @@ fn kubeconfig_path(configuration: &Configuration) -> Option<&Path> {
     file.map(|file| file.path.as_path())
 }
 
+/// The namespace of the issuer's Secrets. `client_default` is that of its Kubernetes client.
+fn own_namespace<'a>(configuration: &Configuration, client_default: &'a str) -> &'a str {
+    match kubeconfig_path(configuration) {
+        Some(_) => init::NAMESPACE,
+        None => client_default,
+    }
+}
+
 async fn check_store(
     configuration: &Configuration,
     cluster: &Cluster,
@@ -278,9 +289,10 @@ async fn check_store(
 ) -> Vec<CheckResult> {
     let clients = async {
         let config = client_config(kubeconfig_path(configuration)).await?;
-        Clients::new(config).map_err(ConnectError::from)
+        let namespace = own_namespace(configuration, &config.default_namespace).to_owned();
+        Ok::<_, ConnectError>((Clients::new(config)?, namespace))
     };
-    let clients = match clients.await {
+    let (clients, namespace) = match clients.await {
         Ok(clients) => clients,
         Err(error) => return vec![Failed(format!("revocations: {error}"))],
     };
@@ -291,6 +303,9 @@ async fn check_store(
         .await
         .map(|()| "the issuer's service account can list Revocation objects");
     let mut results = vec![check_result("revocations", outcome.map_err(Into::into))];
+
+    let record = AccountRecord::new(clients.slow.client.clone(), &namespace, cluster.id.clone());
+    results.extend(accounts::check(&record).await);
 
     if !configuration.sudo.is_empty() {
         let outcome = SudoRequests::new(&clients).list(None, cluster).await;

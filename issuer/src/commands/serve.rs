@@ -50,6 +50,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{CommandError, init, io_error, missing_cas};
+use crate::accounts::AccountRecord;
 use crate::app::App;
 use crate::ca::keys::secret::{self, KeySecret};
 use crate::ca::pods::PodSigner;
@@ -62,7 +63,6 @@ use crate::key_rotation::Installation;
 use crate::kubernetes::kubeconfig::{ConnectError, client_config};
 use crate::oidc::jwks::JwksSources;
 use crate::routes::{self, Health};
-use crate::statuses::AccountRecord;
 
 /// The timeout for the TLS handshake, and for the request headers.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);

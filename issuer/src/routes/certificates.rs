@@ -19,9 +19,9 @@ use gatepass_enforcement::audit::{Audited, CertificateDetails, Event, Record, Un
 use super::problem::Problem;
 use super::request_context::RequestContext;
 use super::sudo::Deadline;
+use crate::accounts::Sighting;
 use crate::app::App;
 use crate::ca::signer::SignedCertificate;
-use crate::statuses::Sighting;
 
 /// `POST /v1/certificates`.
 pub(super) async fn issue(

@@ -16,9 +16,9 @@ use gatepass_transport::server::{Connection, RemoteAddr};
 
 use super::body;
 use super::problem::{Problem, RequestId};
+use crate::accounts::Sighting;
 use crate::app::App;
 use crate::config::active::ActiveConfig;
-use crate::statuses::Sighting;
 
 pub(super) struct RequestContext {
     pub(super) body: Vec<u8>,

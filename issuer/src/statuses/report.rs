@@ -6,7 +6,7 @@ mod probing;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use gatepass_api::revocation::CHECKED;
@@ -29,10 +29,10 @@ use tokio::sync::{Notify, mpsc};
 use tokio::task::{JoinSet, yield_now};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::lookalikes::Candidates;
-use super::seen::{Seen, Sighting};
 use super::status::{ReplicaView, StatusUpdate};
 use super::superseded::SupersededVersions;
+use crate::accounts::lookalikes::Candidates;
+use crate::accounts::{Accounts, Sighting};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -47,9 +47,7 @@ pub struct StatusReporter {
     revocations: Arc<RevocationCache>,
     clock: Clock,
     probes: Probes,
-    seen: Mutex<Seen>,
-    /// Asks for an early sync of the account record.
-    sync_accounts: Notify,
+    accounts: Arc<Accounts>,
     cluster: OnceLock<ActiveCluster>,
     is_enforcing: AtomicBool,
     is_direct: AtomicBool,
@@ -61,14 +59,18 @@ pub struct StatusReporter {
 }
 
 impl StatusReporter {
-    pub(crate) fn new(clients: &Clients, revocations: Arc<RevocationCache>, clock: Clock) -> Self {
+    pub(crate) fn new(
+        clients: &Clients,
+        revocations: Arc<RevocationCache>,
+        accounts: Arc<Accounts>,
+        clock: Clock,
+    ) -> Self {
         Self {
             clients: clients.clone(),
             revocations,
             probes: Probes::default(),
-            seen: Mutex::new(Seen::new(clock())),
+            accounts,
             clock,
-            sync_accounts: Notify::new(),
             cluster: OnceLock::new(),
             is_enforcing: AtomicBool::new(false),
             is_direct: AtomicBool::new(false),
@@ -102,10 +104,6 @@ impl StatusReporter {
         }
     }
 
-    fn seen(&self) -> MutexGuard<'_, Seen> {
-        lock(&self.seen)
-    }
-
     /// Records that revocations are enforced, either through the authorization webhook or by the
     /// gateway.
     pub(crate) fn mark_enforced(&self) {
@@ -120,17 +118,7 @@ impl StatusReporter {
 
     /// Remembers a user. If their username is blocked, the block is extended to their account.
     fn record_user(&self, sighting: &Sighting<'_>, cluster: &Cluster) {
-        let is_new = {
-            let mut seen = self.seen();
-            seen.providers = cluster.providers().map(str::to_owned).collect();
-            let is_new = seen.add(sighting, cluster.prefixes());
-            if std::mem::take(&mut seen.has_unsaved_name) {
-                self.sync_accounts.notify_one();
-            }
-            is_new
-        };
-
-        if is_new {
+        if self.accounts.add(sighting, cluster.prefixes()) {
             self.mark_outdated(self.blocks_of(sighting.username));
         }
     }
@@ -159,14 +147,14 @@ impl StatusReporter {
         sighting: &Sighting<'_>,
         cluster: &Cluster,
     ) {
-        self.seen().add_id(credential_id);
+        self.accounts.add_id(credential_id);
         self.record_user(sighting, cluster);
     }
 
     /// Remembers a credential that was presented to the gateway, and its user. Another replica may
     /// have issued it, or this one before a restart.
     pub(crate) fn record_credential(&self, credential: &GatewayCredential, cluster: &Cluster) {
-        let is_new = self.seen().add_id(credential.credential_id());
+        let is_new = self.accounts.add_id(credential.credential_id());
         let login = match credential.origin() {
             Origin::Login(login) => login,
             // Revoking a name has no effect on break-glass.
@@ -228,7 +216,8 @@ impl StatusReporter {
         }
 
         // The blocks of earlier leavers would otherwise fill the queue after each list.
-        self.seen()
+        self.accounts
+            .seen()
             .contains_recent(&revocation.spec().target, (self.clock)())
     }
 
@@ -298,7 +287,7 @@ impl StatusReporter {
         // need the lock, nor the watch if the runtime has one thread.
         yield_now().await;
         let target = object.target();
-        let candidates = target.map(|target| self.seen().candidates(target));
+        let candidates = target.map(|target| self.accounts.seen().candidates(target));
         let lookalikes = candidates.map(Candidates::compare).unwrap_or_default();
 
         let prefixed_names = (self.cluster.get().zip(target))
@@ -307,7 +296,7 @@ impl StatusReporter {
         let replica = ReplicaView {
             prefixed_names: prefixed_names.unwrap_or_default(),
             lookalikes: &lookalikes,
-            seen: &self.seen(),
+            seen: &self.accounts.seen(),
             is_enforcing: self.is_enforcing.load(Ordering::Relaxed),
             is_direct: self.is_direct.load(Ordering::Relaxed),
             probe: self.probes.latest(),

@@ -19,8 +19,9 @@ use gatepass_core::timestamp::Timestamp;
 use gatepass_enforcement::revocations::RevocationObject;
 use serde_json::{Value, json};
 
-use super::lookalikes::Lookalikes;
-use super::seen::Seen;
+use super::not_seen::{NotSeen, lists_similar_names};
+use crate::accounts::Seen;
+use crate::accounts::lookalikes::Lookalikes;
 use crate::kubernetes::webhook_probe::{ProbeResult, REMEDY};
 
 /// How long a replica that knows nothing about the target waits before it writes the first status.
@@ -32,9 +33,6 @@ const STAGGER: Duration = Duration::from_secs(1);
 const MAX_SPELLINGS: usize = 10;
 /// A failed probe is added only to revocations up to this age, so that it does not rewrite them all.
 const MAX_WARNING_AGE: Duration = Duration::from_mins(5);
-/// Introduces the similar names in a message. A replica also looks for it in the messages of other
-/// releases, so it must not change.
-const SIMILAR_NAMES_MARKER: &str = "Similar names:";
 
 pub(super) struct ReplicaView<'a> {
     pub(super) seen: &'a Seen,
@@ -77,7 +75,7 @@ impl ReplicaView<'_> {
             now: self.now,
         };
         let revocation = object.validate().and_then(|revocation| {
-            if revocation.is_expired(self.now) && !object.status.is_accepted() {
+            if revocation.is_obsolete(self.now) && !object.status.is_accepted() {
                 return Err(
                     "it has already expired; check the clock of the machine that created it".into(),
                 );
@@ -146,30 +144,35 @@ impl ReplicaView<'_> {
             delay = 2 * STAGGER;
             (NOT_ASKED, message)
         } else if old.reason() == CHECKED || self.knows_target(draft, revocation) {
-            let message = "The revocation is enforced until it expires or is deleted.";
+            let message = if revocation.spec().block_issuance && revocation.is_expired(self.now) {
+                "The block has expired, and still denies the logins from before its expiry."
+            } else {
+                "The revocation is enforced until it expires or is deleted."
+            };
             (CHECKED, message.to_owned())
         } else if self.seen.contains(&revocation.spec().target) {
             (UNKNOWN_NAME, NAME_GIVEN_UP.to_owned())
         } else {
-            let mut message = format!(
-                "Not seen here since {}.",
-                self.seen.since(self.now).to_rfc3339()
-            );
             let similar_names = &self.lookalikes.similar_names;
             if !similar_names.is_empty() {
                 // A replica that knows no similar name may have written first.
                 let lists_no_names = |old: &Condition| {
-                    old.reason == UNKNOWN_NAME && !old.message.contains(SIMILAR_NAMES_MARKER)
+                    old.reason == UNKNOWN_NAME && !lists_similar_names(&old.message)
                 };
                 if old.condition(ACCEPTED).is_some_and(lists_no_names) {
                     draft.remove(ACCEPTED);
                 }
-
-                message += &format!(" {SIMILAR_NAMES_MARKER} {}.", similar_names.join(", "));
             } else if !draft.is_changed {
                 delay = STAGGER;
             }
-            (UNKNOWN_NAME, message)
+
+            let message = NotSeen {
+                since: self.seen.since(self.now),
+                may_be_dropped: self.seen.is_record_full
+                    && revocation.spec().target.is_of_account(),
+                similar_names,
+            };
+            (UNKNOWN_NAME, message.to_string())
         };
 
         draft.set(ACCEPTED, true, reason, message);
@@ -250,7 +253,7 @@ impl ReplicaView<'_> {
         );
     }
 
-    /// The accounts that a block may have been meant for, but that keep access under another name.
+    /// The accounts that a revocation may be meant for, but that keep access under another name.
     fn renamed_users(
         &self,
         draft: &StatusDraft<'_>,
@@ -265,8 +268,12 @@ impl ReplicaView<'_> {
         let mut missed: Vec<_> = skipped.map(|reported| reported.account()).collect();
 
         // If another account has the name now, its former owners are not meant.
-        let is_name_unused = blocked.is_empty() && !self.seen.is_name_of_workload(target);
-        if revocation.spec().blocks_username() && is_name_unused {
+        let is_name_unused = match target {
+            Target::User(_) if revocation.spec().block_issuance => blocked.is_empty(),
+            Target::User(name) => !self.seen.has_account_named(name),
+            _ => false,
+        };
+        if is_name_unused && !self.seen.is_name_of_workload(target) {
             missed.extend(&draft.status.renamed_accounts);
             missed.extend(self.seen.last_holder(target).map(|known| &known.account));
         }
@@ -274,6 +281,7 @@ impl ReplicaView<'_> {
         let accounts = missed.into_iter();
         accounts
             .flat_map(|account| rule.other_names(account))
+            .filter(|known| rule.is_trusted(&known.account))
             .cloned()
             .collect()
     }
@@ -327,11 +335,8 @@ impl ReplicaView<'_> {
             status: &object.status,
             reported: &object.reported_accounts,
             known: &self.seen.accounts,
-            webhook_providers: if self.is_direct {
-                &self.seen.providers
-            } else {
-                &[]
-            },
+            providers: &self.seen.providers,
+            is_direct: self.is_direct,
         }
     }
 }

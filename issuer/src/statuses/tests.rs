@@ -17,6 +17,7 @@ use gatepass_enforcement::revocations::View;
 use serde_json::{Value, json};
 
 use super::*;
+use crate::accounts::Accounts;
 
 const NOW: Timestamp = Timestamp::from_unix(1_790_000_000);
 
@@ -29,9 +30,10 @@ pub(super) struct Parts {
 impl Parts {
     pub(super) fn new(clients: &Clients, clock: Clock) -> Self {
         let (revocations, cache) = RevocationCache::new(Mode::BestEffort);
+        let accounts = Arc::new(Accounts::new(Vec::new, Arc::clone(&clock)));
         Self {
             view: Arc::new(View::new(clients, cache.into(), Arc::clone(&clock))),
-            statuses: Arc::new(StatusReporter::new(clients, revocations, clock)),
+            statuses: Arc::new(StatusReporter::new(clients, revocations, accounts, clock)),
         }
     }
 

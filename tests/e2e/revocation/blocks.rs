@@ -1,11 +1,14 @@
 //! Once `revoke --block` succeeds, the user is out until the block is lifted, and then only new
 //! logins work.
 
+use std::process::Command;
+
 use harness::client::machine::{CommandOutput, Machine, kubeconfig};
 use harness::operator::Operator;
 use harness::system::clock::Clock;
+use harness::system::panics::CheckedOutput as _;
 use harness::system::paths::binary;
-use harness::system::process::until;
+use harness::system::process::{combined_output, until};
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;
 use serde_json::json;
@@ -259,6 +262,13 @@ fn block_finds_the_account_of_an_idle_user_after_a_restart() {
 #[test]
 fn issuer_without_permission_for_the_accounts_serves_and_warns() {
     let mut world = World::behind_gateway_with(&DIRS, "forbidden", &[]);
+    let config = world.issuer.dir().join("issuer.yaml");
+    let check_warns = || {
+        let mut check = Command::new(binary("gatepass-issuer"));
+        check.args(["check", "--online", "--config"]).arg(&config);
+        combined_output(&check.checked_output()).contains("WARNING  accounts: ")
+    };
+    assert!(!check_warns());
     world.issuer.shut_down();
     world
         .cluster
@@ -270,6 +280,7 @@ fn issuer_without_permission_for_the_accounts_serves_and_warns() {
     until("the issuer warns", || {
         world.issuer.log().contains("which account has which name")
     });
+    assert!(check_warns());
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //! provider with a logout token.
 
 use gatepass_api::path;
-use gatepass_api::revocation::{LOGIN_LEEWAY, RevocationSpec, Subject, Target};
+use gatepass_api::revocation::{LOGIN_LEEWAY, RevocationSpec, Subject, Target, subject_id_of};
 
 use crate::audit_context::AuditContext;
 use crate::cluster::Cluster;
@@ -38,7 +38,7 @@ pub struct Logout {
 impl Logout {
     /// Refuses a new revocation if the user has reached the limit.
     pub fn check_limit(&self, revocations: &RevocationCache) -> Result<(), Refusal> {
-        let subject_id = self.session.split('-').next().unwrap_or_default();
+        let subject_id = subject_id_of(&self.session);
         if revocations.count_sessions(subject_id) >= self.limit {
             return Err(Refusal::TooManyLogouts);
         }

@@ -1,5 +1,6 @@
 //! A logged-in user, with the attributes that rules and revocations need.
 
+use gatepass_api::revocation::subject_id_of;
 use serde::{Deserialize, Serialize};
 
 use crate::policy::revocation::{IssuanceDenial, LoginSession, Principal, RevocationView};
@@ -41,7 +42,7 @@ impl UserSession {
 
     /// The ID of the user's account at the identity provider.
     pub fn subject_id(&self) -> &str {
-        self.session.split('-').next().unwrap_or_default()
+        subject_id_of(&self.session)
     }
 
     /// The session ID for a scoped credential with the key ID `key`. It differs from the login's

@@ -6,8 +6,7 @@ use k8s_openapi::api::authorization::v1::{ResourceAttributes, SubjectAccessRevie
 use kube::api::{Api, PostParams};
 
 use super::CheckResult::{self, Warning};
-use super::{connect, kubeconfig_path};
-use crate::commands::init;
+use super::{connect, own_namespace};
 use crate::config::Configuration;
 
 /// Each of these verbs returns a Secret's data.
@@ -17,10 +16,7 @@ const READ_VERBS: [&str; 3] = ["get", "list", "watch"];
 pub(super) async fn check(configuration: &Configuration) -> Option<CheckResult> {
     let api_server = connect(configuration).await.ok()?;
     let client = api_server.without_impersonation().into_client();
-    let namespace = match kubeconfig_path(configuration) {
-        Some(_) => init::NAMESPACE,
-        None => client.default_namespace(),
-    };
+    let namespace = own_namespace(configuration, client.default_namespace());
 
     check_namespace(&client, namespace).await
 }

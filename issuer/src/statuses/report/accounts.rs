@@ -1,70 +1,31 @@
-//! Shares what this replica has seen of accounts with the other replicas, and with its successors.
-//! Nothing waits for this: a replica that lacks an account reports its name as unknown.
+//! Updates statuses with the accounts that other replicas have seen.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use gatepass_api::revocation::Target;
-use gatepass_core::policy::revocation::accounts::{KnownAccounts, NamedAccount};
+use gatepass_core::policy::revocation::accounts::NamedAccount;
 use gatepass_enforcement::revocations::RevocationObject;
-use tokio::time::{sleep, timeout};
 
 use super::StatusReporter;
-use crate::statuses::account_record::AccountRecord;
-
-const SYNC_INTERVAL: Duration = Duration::from_mins(1);
-/// Combines the writes for users who log in at the same time. It is shorter than the time for which
-/// a replica that does not know a revocation's target holds back the status.
-const MIN_SYNC_INTERVAL: Duration = Duration::from_millis(500);
+use crate::accounts::AccountRecord;
 
 impl StatusReporter {
-    /// Syncs the record at startup, regularly, and when an account or a revocation is new.
     pub(crate) async fn sync_accounts_forever(self: Arc<Self>, record: AccountRecord) {
-        let mut is_failing = false;
-        loop {
-            let now = (self.clock)();
-            self.seen().forget_old(now);
-
-            let result = record.sync(now, |stored| self.merge(stored)).await;
-            if let Err(error) = &result
-                && !is_failing
-            {
-                tracing::warn!(
-                    %error,
-                    next = "if the issuer runs outside the cluster and lacks permission, repeat \
-                            `gatepass-issuer init`",
-                    "failed to store which account has which name; after a restart, `revoke` fails \
-                     for users who have been idle since"
-                );
+        let on_restored = |account: &NamedAccount, name_before: Option<&str>| {
+            self.mark_outdated(self.blocks_without(account));
+            if let Some(former_name) = name_before.filter(|name| *name != account.username) {
+                self.mark_outdated(self.revocations_of(former_name));
             }
-            is_failing = result.is_err();
-
-            sleep(MIN_SYNC_INTERVAL).await;
-            let _is_due = timeout(SYNC_INTERVAL, self.sync_accounts.notified()).await;
-        }
+        };
+        self.accounts.sync_forever(record, on_restored).await;
     }
 
     /// A replica that no longer runs may have seen the target of a new revocation.
     pub(super) fn sync_accounts_for(&self, object: &RevocationObject) {
-        let names_account = matches!(
-            object.target(),
-            Some(Target::User(_) | Target::Uid(_) | Target::Subject(_))
-        );
+        let names_account = object.target().is_some_and(Target::is_of_account);
         if names_account && object.status.conditions.is_empty() {
-            self.sync_accounts.notify_one();
+            self.accounts.request_sync();
         }
-    }
-
-    /// Adds the stored accounts to what this replica has seen, and returns what it knew before.
-    fn merge(&self, stored: &KnownAccounts) -> KnownAccounts {
-        // Compare a copy, because logins need the lock.
-        let known = self.seen().accounts.clone();
-
-        for account in stored.iter().filter(|stored| known.is_older_than(stored)) {
-            self.seen().restore(account.clone());
-            self.mark_outdated(self.blocks_without(account));
-        }
-        known
     }
 
     /// The blocks on the account's username that do not extend to it yet.
@@ -74,5 +35,11 @@ impl StatusReporter {
             blocks.retain(|name| !view.extends_to(name, &known.account.subject_id));
         });
         blocks
+    }
+
+    fn revocations_of(&self, username: &str) -> Vec<String> {
+        let now = (self.clock)();
+        self.revocations
+            .inspect(|view| view.revocations_of(username, now).map(Into::into).collect())
     }
 }

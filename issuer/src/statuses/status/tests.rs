@@ -5,8 +5,8 @@ use gatepass_core::token::ids::subject_id;
 use gatepass_enforcement::kubernetes::fake::merge_status;
 
 use super::*;
+use crate::accounts::Sighting;
 use crate::kubernetes::webhook_probe::ProbeFailure;
-use crate::statuses::seen::Sighting;
 
 const NOW: Timestamp = Timestamp::from_unix(1_790_000_000);
 const WEEK: i64 = 7 * 24 * 3600;
@@ -37,6 +37,12 @@ fn sighting<'a>(username: &'a str, session: &'a str, issued_at: Timestamp) -> Si
     }
 }
 
+fn new_replica() -> Seen {
+    let mut seen = Seen::new(NOW.add_seconds(-2 * WEEK));
+    seen.providers = vec![PROVIDER.into()];
+    seen
+}
+
 impl Fixture {
     fn new(spec: Value) -> Self {
         let metadata = json!({
@@ -47,10 +53,7 @@ impl Fixture {
         });
         Self {
             object: json!({"metadata": metadata, "spec": spec}),
-            replicas: [
-                Seen::new(NOW.add_seconds(-2 * WEEK)),
-                Seen::new(NOW.add_seconds(-2 * WEEK)),
-            ],
+            replicas: [(); 2].map(|()| new_replica()),
             is_enforcing: [true; 2],
             is_direct: false,
             probes: [None, None],
@@ -553,7 +556,7 @@ fn name_that_was_given_up_is_unknown_even_if_the_new_one_is_blocked() {
 
 #[test]
 fn forgets_a_former_name_after_a_week() {
-    let mut seen = Seen::new(NOW);
+    let mut seen = new_replica();
     for (name, age) in [("ann", WEEK + 1), ("zoe", WEEK)] {
         seen.add(&sighting(name, "a", NOW.add_seconds(-age)), [].into_iter());
     }
@@ -622,5 +625,94 @@ fn record_that_arrives_late_does_not_unblock_an_account() {
 
     fixture.replicas[0].restore(restored("zoe", 10));
 
+    assert_eq!(fixture.blocked_accounts(), ["a"]);
+}
+
+#[test]
+fn revocation_of_a_former_name_names_the_new_one_unless_another_account_has_it() {
+    let renamed = || {
+        let mut fixture = Fixture::new(json!({"target": {"user": "ann"}}));
+        fixture.see(0, "ann", "a", NOW.add_seconds(-20));
+        fixture.see(0, "zoe", "a", NOW.add_seconds(-10));
+        fixture
+    };
+    assert_eq!(
+        renamed().verdict(),
+        Verdict::ProbablyMissed(users(&["zoe"]))
+    );
+
+    let mut taken = renamed();
+    taken.see(0, "ann", "b", NOW.add_seconds(-30));
+    taken.see(0, "ann", "a", NOW.add_seconds(-20));
+    assert_eq!(taken.verdict(), Verdict::Revoked);
+}
+
+#[test]
+fn restored_block_that_has_expired_is_reported_as_enforced() {
+    let mut fixture = Fixture::block("bob");
+    fixture.object["spec"]["loggedInBefore"] = NOW.add_seconds(-7200).to_rfc3339().into();
+    fixture.object["spec"]["expiresAt"] = NOW.add_seconds(-3600).to_rfc3339().into();
+    fixture.see(0, "bob", "a", NOW);
+
+    let status = fixture.settle();
+
+    assert!(status.is_enforced());
+    assert!(status.conditions[0].message.contains("still denies"));
+}
+
+#[test]
+fn note_says_that_the_record_is_full() {
+    for (target, is_mentioned) in [("user", true), ("group", false)] {
+        let mut fixture = Fixture::new(json!({"target": {target: "idle"}}));
+        fixture.replicas[0].is_record_full = true;
+
+        let message = fixture.settle().conditions.remove(0).message;
+
+        assert_eq!(message.contains("is full"), is_mentioned, "{message}");
+    }
+}
+
+/// Replaces the trusted provider, as a reload does.
+fn change_provider(fixture: &mut Fixture, provider: &str) {
+    for replica in &mut fixture.replicas {
+        replica.providers = vec![provider.into()];
+    }
+}
+
+#[test]
+fn only_names_at_a_trusted_provider_count_as_seen() {
+    const NEW_PROVIDER: &str = "https://new.test";
+    for is_block in [false, true] {
+        let verdict = |name: &str| {
+            let spec = json!({"target": {"user": name}, "blockIssuance": is_block});
+            let mut fixture = Fixture::new(spec);
+            fixture.see(0, "ann", "a", NOW);
+            let at_new_provider = Sighting {
+                provider: NEW_PROVIDER,
+                ..sighting("ann@example.com", "b", NOW)
+            };
+            fixture.add(0, &at_new_provider);
+            change_provider(&mut fixture, NEW_PROVIDER);
+            fixture.verdict()
+        };
+
+        let new_name = users(&["ann@example.com"]);
+        assert_eq!(verdict("ann"), Verdict::ProbablyMissed(new_name));
+        assert_eq!(verdict("ann@example.com"), Verdict::Revoked);
+    }
+}
+
+#[test]
+fn account_counts_again_after_a_wrong_provider_is_rolled_back() {
+    let mut fixture = Fixture::block("ann");
+    fixture.see(0, "ann", "a", NOW);
+
+    change_provider(&mut fixture, "https://wrong.test");
+    assert!(matches!(fixture.verdict(), Verdict::NotSeen(_)));
+
+    change_provider(&mut fixture, PROVIDER);
+    assert_eq!(fixture.verdict(), Verdict::Revoked);
+
+    change_provider(&mut fixture, "https://wrong.test");
     assert_eq!(fixture.blocked_accounts(), ["a"]);
 }

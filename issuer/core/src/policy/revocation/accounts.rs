@@ -84,8 +84,11 @@ pub struct AccountRule<'a> {
     /// The accounts that other clusters have seen with the blocked username.
     pub reported: &'a [ReportedAccount],
     pub known: &'a KnownAccounts,
-    /// In direct mode, the trusted identity providers, which the webhook cannot tell apart.
-    pub webhook_providers: &'a [String],
+    /// The identity providers that are trusted now. An account at any other cannot log in, so it
+    /// is not added. It stays in a status, because the configuration may be rolled back.
+    pub providers: &'a [String],
+    /// Whether a webhook enforces revocations, which cannot tell the providers apart.
+    pub is_direct: bool,
 }
 
 /// The result of an [`AccountRule`].
@@ -102,6 +105,7 @@ impl AccountRule<'_> {
     pub fn decide(&self, view: &RevocationView, now: Timestamp) -> Coverage {
         let own = self.known.iter().filter(|known| self.has_target(known));
         let own = own.map(|known| &known.account);
+        let own = own.filter(|account| self.is_trusted(account));
         let reported = self.reported.iter().map(ReportedAccount::account);
 
         // These accounts were revoked when this revocation was created, so no rename until then
@@ -135,6 +139,10 @@ impl AccountRule<'_> {
         Coverage { accounts, renamed }
     }
 
+    pub fn is_trusted(&self, account: &Account) -> bool {
+        self.providers.contains(&account.provider)
+    }
+
     fn has_target(&self, known: &NamedAccount) -> bool {
         match &self.revocation.spec().target {
             Target::User(username) => known.username == *username,
@@ -151,7 +159,7 @@ impl AccountRule<'_> {
         let is_reported = reported.any(|reported| reported.account() == account);
 
         // Another cluster can report any mixture of IDs.
-        let ignores_provider = self.webhook_providers.contains(&account.provider);
+        let ignores_provider = self.is_direct && self.is_trusted(account);
         let would_be_denied = move |other: &Account| {
             (other.has_id(&account.uid) || other.has_id(&account.subject_id))
                 && (ignores_provider || other.provider == account.provider)
@@ -166,10 +174,12 @@ impl AccountRule<'_> {
         })
     }
 
-    /// Whether one of `accounts` was seen in this cluster, and not only reported by another.
+    /// Whether one of `accounts` can log in to this cluster, and was not only reported by another.
     pub fn has_own(&self, accounts: &[Account]) -> bool {
         let is_reported = |account| self.reported.iter().any(|it| it.account() == account);
-        !accounts.iter().all(is_reported)
+        accounts
+            .iter()
+            .any(|account| self.is_trusted(account) && !is_reported(account))
     }
 
     /// Whether the status already denies exactly these accounts.

@@ -128,8 +128,8 @@ impl RevocationCache {
             .is_some()
     }
 
-    /// Reads the view even if it is stale. Use this only to report on revocations, never to
-    /// authorize.
+    /// Reads the view even if it is stale, so never use this to admit a request. It serves to write
+    /// statuses, including the accounts that a block extends to.
     pub fn inspect<T>(&self, read: impl FnOnce(&RevocationView) -> T) -> T {
         read(&self.state().view)
     }

@@ -285,6 +285,12 @@ impl RevocationView {
             .map(|rule| &*rule.name)
     }
 
+    /// The names of the unexpired revocations of a username, including its blocks.
+    pub fn revocations_of(&self, user: &str, now: Timestamp) -> impl Iterator<Item = &str> {
+        self.unexpired_rules(Kind::User, user, now)
+            .map(|rule| &*rule.name)
+    }
+
     /// The names of the plain revocations of `target` that deny a login at `login_time`.
     pub fn revocations_denying(
         &self,

@@ -419,7 +419,7 @@ impl Model {
         sightings.filter(move |it| (it.replica.0, it.claims.user) == (cluster, user))
     }
 
-    /// Whether a block on `name` may fail because an account has given that name up.
+    /// Whether a revocation of `name` may fail because an account has given that name up.
     fn was_given_up(&self, cluster: ClusterName, name: &str) -> bool {
         User::ALL.into_iter().any(|user| {
             let has_had = |is_name| {
@@ -506,14 +506,16 @@ impl Model {
         }
         let mut accounts = vec![Accounts::default(); clusters.len()];
         let mut reported = command.accounts;
+        if let Revoked::Name(name) = command.target
+            && clusters.iter().any(|it| self.was_given_up(*it, name))
+        {
+            fails = fails | Maybe;
+        }
         if let (Revoked::Name(name), true) = (command.target, command.is_block) {
             accounts = clusters
                 .iter()
                 .map(|cluster| self.find_accounts(*cluster, name))
                 .collect();
-            if clusters.iter().any(|it| self.was_given_up(*it, name)) {
-                fails = fails | Maybe;
-            }
             for user in User::ALL {
                 let index = user as usize;
                 reported[index] = reported[index] | any(accounts.iter().map(|found| found[index]));

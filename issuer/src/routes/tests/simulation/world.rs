@@ -37,6 +37,7 @@ use tower::ServiceExt as _;
 
 use super::event::{ClusterName, ENDLESS, Incident, Replica, User};
 use super::model::{Claims, Command};
+use crate::accounts::{AccountRecord, Accounts};
 use crate::app::App;
 use crate::config::active::ActiveConfig;
 use crate::routes::router;
@@ -44,7 +45,7 @@ use crate::routes::tests::gateway::csr_key_id;
 use crate::routes::tests::{
     CLIENT, CSR, IDP, NOW, OTHER_IDP, TestIssuer, URL, with_second_provider,
 };
-use crate::statuses::{AccountRecord, StatusReporter};
+use crate::statuses::StatusReporter;
 
 /// How long replicas need to confirm their revocations after the clock has jumped, in seconds.
 const RESYNC_TIME: i64 = 5;
@@ -490,7 +491,13 @@ impl World {
             .insert(&new.metadata.name, to_object(new, accounts));
         let (unused_cache, _) = RevocationCache::new(Mode::BestEffort);
         let clients = api_server.clients(&self.clock);
-        let reporter = StatusReporter::new(&clients, unused_cache, Arc::clone(&self.clock));
+        let unused_accounts = Accounts::new(Vec::new, Arc::clone(&self.clock));
+        let reporter = StatusReporter::new(
+            &clients,
+            unused_cache,
+            unused_accounts.into(),
+            Arc::clone(&self.clock),
+        );
         let statuses = revocations.iter().map(async |revocation| {
             reporter
                 .settled_status(&revocation.metadata.name)

@@ -1,18 +1,18 @@
 //! Remembers the users and credentials that this replica has seen, so that it can tell whether a
-//! revocation hit its target. Only the accounts survive a restart, in the [`account_record`].
+//! revocation hit its target. Only the accounts survive a restart, in the [`record`].
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::hash::{BuildHasher as _, RandomState};
 use std::time::Duration;
 
 use gatepass_api::revocation::status::Account;
-use gatepass_api::revocation::{Subject, Target};
+use gatepass_api::revocation::{Subject, Target, subject_id_of};
 use gatepass_core::policy::revocation::accounts::{KnownAccounts, NamedAccount};
 use gatepass_core::timestamp::Timestamp;
 use gatepass_core::token::ids;
 
-use super::account_record;
 use super::lookalikes::Candidates;
+use super::record;
 
 /// How long a name is remembered unless an account still has it. It must be longer than a weekend,
 /// during which most users get no certificates.
@@ -42,18 +42,22 @@ pub(crate) struct Sighting<'a> {
 
 /// What this replica has seen.
 #[derive(Debug, Default)]
-pub(super) struct Seen {
+pub(crate) struct Seen {
     started_at: Timestamp,
     /// Usernames, groups and UIDs. A subject ID is stored as the UID that it is by default.
     names: HashMap<Target, Name>,
     /// Workloads are left out, because several can share a subject.
-    pub(super) accounts: KnownAccounts,
-    /// Whether an account is new or renamed since this was last reset.
-    pub(super) has_unsaved_name: bool,
+    pub(crate) accounts: KnownAccounts,
+    /// Whether an account is new since this was last reset.
+    pub(super) has_unsaved_account: bool,
+    /// Whether an account has another name or UID since this was last reset.
+    pub(super) has_unsaved_rename: bool,
+    /// Whether the record has no room for all accounts.
+    pub(crate) is_record_full: bool,
     /// The configured username and group prefixes, in lower case.
     prefixes: BTreeSet<String>,
-    /// The identity providers that were trusted at the latest sighting.
-    pub(super) providers: Vec<String>,
+    /// The identity providers that are trusted now. A name counts as seen only at one of them.
+    pub(crate) providers: Vec<String>,
     /// Hashes of the latest session IDs and credential IDs. When `ids` is full, it replaces
     /// `older_ids`.
     ids: HashSet<u64>,
@@ -68,10 +72,12 @@ struct Name {
     /// The subject ID of the latest account with this name.
     holder: Option<String>,
     is_of_workload: bool,
+    /// The identity providers at which the name was seen.
+    providers: Vec<String>,
 }
 
 impl Seen {
-    pub(super) fn new(started_at: Timestamp) -> Self {
+    pub(crate) fn new(started_at: Timestamp) -> Self {
         Self {
             started_at,
             ..Self::default()
@@ -80,18 +86,19 @@ impl Seen {
 
     /// Remembers a user, and the configured `prefixes` of names. Returns whether this adds to what
     /// is known about their account.
-    pub(super) fn add<'a>(
+    pub(crate) fn add<'a>(
         &mut self,
         sighting: &Sighting<'_>,
         prefixes: impl Iterator<Item = &'a str>,
     ) -> bool {
-        let subject_id = sighting.session.split('-').next().unwrap_or_default();
+        let subject_id = subject_id_of(sighting.session);
         let groups = sighting.groups.iter().cloned().map(Target::Group);
         let names = names_of(sighting.username, sighting.uid, subject_id);
 
         let count_before = self.names.len();
         for name in groups.chain(names) {
-            let name = self.add_name(name, sighting.issued_at, sighting.login_time);
+            let name = self.names.entry(name).or_default();
+            name.see(sighting.provider, sighting.issued_at, sighting.login_time);
             name.is_of_workload |= sighting.is_workload;
         }
         if self.names.len() > count_before || self.prefixes.is_empty() {
@@ -114,18 +121,25 @@ impl Seen {
             },
             is_restored: false,
         };
-        self.has_unsaved_name |=
-            self.accounts.is_older_than(&account) && !self.accounts.has_names_of(&account);
+        if self.accounts.is_older_than(&account) && !self.accounts.has_names_of(&account) {
+            let is_known = self.accounts.get(subject_id).is_some();
+            self.has_unsaved_rename |= is_known;
+            self.has_unsaved_account |= !is_known;
+        }
         self.add_account(account)
     }
 
     /// Remembers an account from the shared record.
-    pub(super) fn restore(&mut self, mut stored: NamedAccount) {
+    pub(crate) fn restore(&mut self, mut stored: NamedAccount) {
         let Account {
-            subject_id, uid, ..
+            provider,
+            subject_id,
+            uid,
+            ..
         } = &stored.account;
         for name in names_of(&stored.username, uid, subject_id) {
-            self.add_name(name, stored.issued_at, stored.issued_at);
+            let name = self.names.entry(name).or_default();
+            name.see(provider, stored.issued_at, stored.issued_at);
         }
 
         // A later sighting at another replica does not take back that this one has seen the name.
@@ -133,13 +147,6 @@ impl Seen {
             stored.is_restored = (self.accounts.get(subject_id)).is_some_and(|it| it.is_restored);
         }
         self.add_account(stored);
-    }
-
-    fn add_name(&mut self, name: Target, issued_at: Timestamp, login_time: Timestamp) -> &mut Name {
-        let name = self.names.entry(name).or_default();
-        name.last_issued = name.last_issued.max(issued_at);
-        name.last_login = name.last_login.max(login_time);
-        name
     }
 
     fn add_account(&mut self, known: NamedAccount) -> bool {
@@ -150,16 +157,15 @@ impl Seen {
     }
 
     /// Remembers a session ID or a credential ID. Returns whether it is new.
-    pub(super) fn add_id(&mut self, id: &str) -> bool {
+    pub(crate) fn add_id(&mut self, id: &str) -> bool {
         if self.ids.len() >= MIN_IDS {
             self.older_ids = std::mem::take(&mut self.ids);
         }
         self.ids.insert(self.hasher.hash_one(id))
     }
 
-    pub(super) fn forget_old(&mut self, now: Timestamp) {
-        self.accounts
-            .forget_idle_since(now - account_record::MAX_IDLE_TIME);
+    pub(crate) fn forget_old(&mut self, now: Timestamp) {
+        self.accounts.forget_idle_since(now - record::MAX_IDLE_TIME);
 
         let accounts = self.accounts.iter();
         let in_use: HashSet<&str> = accounts
@@ -172,20 +178,26 @@ impl Seen {
     }
 
     /// Like [`Self::contains`], without the accounts that have been idle for over [`MAX_AGE`].
-    pub(super) fn contains_recent(&self, target: &Target, now: Timestamp) -> bool {
+    pub(crate) fn contains_recent(&self, target: &Target, now: Timestamp) -> bool {
         self.contains(target) && self.name(target).is_none_or(|name| name.is_recent(now))
     }
 
-    pub(super) fn is_name_of_workload(&self, target: &Target) -> bool {
+    pub(crate) fn is_name_of_workload(&self, target: &Target) -> bool {
         self.name(target).is_some_and(|name| name.is_of_workload)
     }
 
     /// The latest account that was seen with this username, which may have been renamed since.
-    pub(super) fn last_holder(&self, target: &Target) -> Option<&NamedAccount> {
+    pub(crate) fn last_holder(&self, target: &Target) -> Option<&NamedAccount> {
         self.accounts.get(self.name(target)?.holder.as_ref()?)
     }
 
-    pub(super) fn contains(&self, target: &Target) -> bool {
+    /// Whether an account that can log in has this username now.
+    pub(crate) fn has_account_named(&self, username: &str) -> bool {
+        let mut accounts = self.accounts.iter();
+        accounts.any(|it| it.username == username && self.providers.contains(&it.account.provider))
+    }
+
+    pub(crate) fn contains(&self, target: &Target) -> bool {
         match target {
             Target::Session(id) | Target::CredentialId(id) => {
                 let hash = self.hasher.hash_one(id.as_str());
@@ -196,16 +208,17 @@ impl Seen {
     }
 
     fn name(&self, target: &Target) -> Option<&Name> {
-        match target {
+        let name = match target {
             Target::Subject(Subject { issuer, subject }) => self
                 .names
                 .get(&Target::Uid(ids::subject_id(issuer, subject))),
             _ => self.names.get(target),
-        }
+        };
+        name.filter(|name| name.was_seen_at(&self.providers))
     }
 
     /// The known names that may be other spellings of `target`, or similar to it.
-    pub(super) fn candidates(&self, target: &Target) -> Candidates {
+    pub(crate) fn candidates(&self, target: &Target) -> Candidates {
         let others = match target {
             Target::Session(_) | Target::CredentialId(_) => Vec::new(),
             // Some providers' URLs end with a slash, which is easily added or left out.
@@ -222,6 +235,7 @@ impl Seen {
                 .names
                 .iter()
                 .filter(|(other, _)| other.kind() == target.kind() && *other != target)
+                .filter(|(_, name)| name.was_seen_at(&self.providers))
                 .map(|(other, name)| (other.clone(), name.last_login))
                 .collect(),
         };
@@ -235,16 +249,31 @@ impl Seen {
     }
 
     /// The start of the period from which this replica remembers every name.
-    pub(super) fn since(&self, now: Timestamp) -> Timestamp {
+    pub(crate) fn since(&self, now: Timestamp) -> Timestamp {
         self.started_at.max(now - MAX_AGE)
     }
 
-    pub(super) fn started_at(&self) -> Timestamp {
+    pub(crate) fn started_at(&self) -> Timestamp {
         self.started_at
     }
 }
 
 impl Name {
+    fn see(&mut self, provider: &str, issued_at: Timestamp, login_time: Timestamp) {
+        self.last_issued = self.last_issued.max(issued_at);
+        self.last_login = self.last_login.max(login_time);
+
+        if !self.providers.iter().any(|other| other == provider) {
+            // Saves memory: nearly every name has one provider.
+            self.providers.reserve_exact(1);
+            self.providers.push(provider.into());
+        }
+    }
+
+    fn was_seen_at(&self, providers: &[String]) -> bool {
+        providers.iter().any(|it| self.providers.contains(it))
+    }
+
     fn is_recent(&self, now: Timestamp) -> bool {
         now.since(self.last_issued) < MAX_AGE
     }

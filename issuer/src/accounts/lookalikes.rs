@@ -11,26 +11,26 @@ use super::spelling::{Spelling, similarity};
 const MAX_SUGGESTIONS: usize = 5;
 
 /// A copy of the names to compare with a target, so that the comparison needs no lock.
-pub(super) struct Candidates {
-    pub(super) target: Target,
-    pub(super) is_target_known: bool,
+pub(crate) struct Candidates {
+    pub(crate) target: Target,
+    pub(crate) is_target_known: bool,
     /// The other targets of the same kind, each with the time of its latest login.
-    pub(super) others: Vec<(Target, Timestamp)>,
+    pub(crate) others: Vec<(Target, Timestamp)>,
     /// The configured username and group prefixes, in lower case.
-    pub(super) prefixes: BTreeSet<String>,
+    pub(crate) prefixes: BTreeSet<String>,
 }
 
 #[derive(Default)]
-pub(super) struct Lookalikes {
+pub(crate) struct Lookalikes {
     /// The targets that probably mean the same user or group, each with the time of its latest
     /// login.
-    pub(super) other_spellings: Vec<(Target, Timestamp)>,
+    pub(crate) other_spellings: Vec<(Target, Timestamp)>,
     /// If the target is not known, the usernames or groups that are similar to it, closest first.
-    pub(super) similar_names: Vec<String>,
+    pub(crate) similar_names: Vec<String>,
 }
 
 impl Candidates {
-    pub(super) fn compare(self) -> Lookalikes {
+    pub(crate) fn compare(self) -> Lookalikes {
         Lookalikes {
             similar_names: self.similar_names(),
             other_spellings: self.other_spellings(),

@@ -27,6 +27,8 @@ const SECRET_NAME: &str = "gatepass-accounts";
 pub(super) const MAX_IDLE_TIME: Duration = Duration::from_hours(400 * 24);
 /// The API server limits a Secret to 1 MiB.
 const MAX_SIZE: usize = 900 * 1024;
+/// A record with less room than this is full, because the next account may have long names.
+const MIN_ROOM: usize = 4 * 1024;
 /// An entry whose names are unchanged causes a write only if its time is this much out of date.
 const TIME_RESOLUTION: Duration = Duration::from_hours(24);
 
@@ -54,6 +56,13 @@ struct Entry {
     issued: Timestamp,
 }
 
+/// The result of a sync.
+pub(super) struct Synced {
+    /// The size of the Secret's data if it was written, and otherwise 0.
+    pub(super) written_bytes: usize,
+    pub(super) is_full: bool,
+}
+
 pub(crate) struct AccountRecord {
     secrets: Api<Secret>,
     cluster_id: String,
@@ -67,12 +76,24 @@ impl AccountRecord {
         }
     }
 
+    /// Reads the Secret, and writes it in a dry run.
+    pub(crate) async fn check_access(&self) -> kube::Result<()> {
+        get_if_exists(&self.secrets, SECRET_NAME).await?;
+
+        let mut secret = Secret::default();
+        secret.metadata.name = Some(SECRET_NAME.into());
+        let parameters = PatchParams::apply("gatepass-check").dry_run();
+        let patch = Patch::Apply(secret);
+        self.secrets.patch(SECRET_NAME, &parameters, &patch).await?;
+        Ok(())
+    }
+
     /// Passes the stored accounts to `merge`, and stores what its result adds to them.
     pub(super) async fn sync(
         &self,
         now: Timestamp,
         merge: impl Fn(&KnownAccounts) -> KnownAccounts,
-    ) -> Result<(), RecordError> {
+    ) -> Result<Synced, RecordError> {
         for _ in 1..MAX_WRITE_ATTEMPTS {
             match self.try_sync(now, &merge).await {
                 Err(RecordError::Api(kube::Error::Api(status))) if status.reason == CONFLICT => {}
@@ -86,7 +107,7 @@ impl AccountRecord {
         &self,
         now: Timestamp,
         merge: impl Fn(&KnownAccounts) -> KnownAccounts,
-    ) -> Result<(), RecordError> {
+    ) -> Result<Synced, RecordError> {
         let secret = get_if_exists(&self.secrets, SECRET_NAME).await?;
         let Secret { metadata, data, .. } = secret.unwrap_or_default();
         let mut data = data.unwrap_or_default();
@@ -104,29 +125,39 @@ impl AccountRecord {
         updated.forget_idle_since(now - MAX_IDLE_TIME);
 
         let used_by_others: usize = data.values().map(|value| value.0.len()).sum();
-        let kept = most_recent(&updated, MAX_SIZE.saturating_sub(used_by_others));
+        let max_size = MAX_SIZE.saturating_sub(used_by_others);
+        let (kept, needed_size) = most_recent(&updated, max_size);
+        let is_full = needed_size + MIN_ROOM > max_size;
         if !needs_write(&stored, &kept) {
-            return Ok(());
+            return Ok(Synced {
+                written_bytes: 0,
+                is_full,
+            });
         }
 
+        let value = encode(&kept);
+        let written_bytes = used_by_others + value.len();
         let secret = Secret {
             metadata: ObjectMeta {
                 name: Some(SECRET_NAME.into()),
                 resource_version: metadata.resource_version,
                 ..ObjectMeta::default()
             },
-            data: Some([(self.cluster_id.clone(), ByteString(encode(&kept)))].into()),
+            data: Some([(self.cluster_id.clone(), ByteString(value))].into()),
             ..Secret::default()
         };
         let parameters = PatchParams::apply(&self.cluster_id).force();
         let patch = Patch::Apply(secret);
         self.secrets.patch(SECRET_NAME, &parameters, &patch).await?;
-        Ok(())
+        Ok(Synced {
+            written_bytes,
+            is_full,
+        })
     }
 }
 
-/// The most recently active accounts that fit into `max_size` bytes.
-fn most_recent(accounts: &KnownAccounts, max_size: usize) -> Vec<&NamedAccount> {
+/// The most recently active accounts that fit into `max_size` bytes, and the size of all accounts.
+fn most_recent(accounts: &KnownAccounts, max_size: usize) -> (Vec<&NamedAccount>, usize) {
     let mut accounts: Vec<_> = accounts.iter().collect();
     accounts.sort_by_key(|known| (Reverse(known.issued_at), &known.account.subject_id));
 
@@ -137,7 +168,7 @@ fn most_recent(accounts: &KnownAccounts, max_size: usize) -> Vec<&NamedAccount> 
             .len();
         size <= max_size
     });
-    accounts
+    (accounts, size)
 }
 
 fn needs_write(stored: &KnownAccounts, kept: &[&NamedAccount]) -> bool {
