@@ -15,6 +15,7 @@ use gatepass_api::revocation::verdict::{CONFIRMATION_TIMEOUT, SETTLE_TIME};
 use gatepass_core::cluster::Cluster;
 use gatepass_core::flows::credential::{GatewayCredential, Origin};
 use gatepass_core::policy::revocation::RevocationCache;
+use gatepass_core::timestamp::Timestamp;
 use gatepass_enforcement::clock::Clock;
 use gatepass_enforcement::kubernetes::clients::Clients;
 use gatepass_enforcement::kubernetes::failure::error_message;
@@ -35,6 +36,8 @@ use crate::accounts::lookalikes::Candidates;
 use crate::accounts::{Accounts, Sighting};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The age until which an operator may be waiting for a revocation's status.
+const MAX_URGENT_AGE: Duration = Duration::from_mins(1);
 
 /// Revocations that wait for a probe or for their delay, each with a time.
 type Queue = mpsc::Sender<(Instant, RevocationObject)>;
@@ -90,12 +93,16 @@ impl StatusReporter {
     /// panics.
     pub async fn run(self: Arc<Self>, view: Arc<View>) {
         let reporter = Arc::clone(&self);
-        let (queue, receiver) =
-            StatusQueue::new(move |revocation| reporter.may_need_status(revocation));
+        let clock = Arc::clone(&self.clock);
+        let queue = Arc::new(StatusQueue::new(
+            move |revocation| reporter.may_need_status(revocation),
+            move |revocation| is_urgent(revocation, clock()),
+        ));
 
         // A status can compute for a long time, which must not delay the watch.
         let mut tasks = JoinSet::new();
-        tasks.spawn(async move { self.write_statuses(receiver).await });
+        let own_queue = Arc::clone(&queue);
+        tasks.spawn(async move { self.write_statuses(&own_queue).await });
 
         tokio::select! {
             biased;
@@ -222,14 +229,15 @@ impl StatusReporter {
     }
 
     /// Updates the status of each queued revocation, and of each that is marked as outdated.
-    async fn write_statuses(&self, mut queue: mpsc::Receiver<(Instant, RevocationObject)>) {
+    async fn write_statuses(&self, queue: &StatusQueue) {
         // Delayed updates have their own queue, so that they do not hold up an update that a client
         // is waiting for.
         let (delayed_sender, mut delayed) = mpsc::channel(STATUS_QUEUE_SIZE);
         let (probe_sender, awaiting_probe) = mpsc::channel(STATUS_QUEUE_SIZE);
 
-        let write_prompt = async {
-            while let Some((read_at, object)) = queue.recv().await {
+        let write_urgent = async {
+            loop {
+                let (read_at, object) = queue.next_urgent().await;
                 self.sync_accounts_for(&object);
                 if self.probes.are_needed_for(&object) {
                     let _full = probe_sender.try_send((read_at, object));
@@ -246,11 +254,37 @@ impl StatusReporter {
         };
 
         tokio::join!(
-            write_prompt,
+            write_urgent,
             write_delayed,
             self.probe_forever(awaiting_probe, &delayed_sender),
-            self.write_outdated(&probe_sender)
+            self.write_outdated(queue),
+            self.write_backlog(queue),
         );
+    }
+
+    /// Writes one status at a time, beside the urgent ones.
+    async fn write_backlog(&self, queue: &StatusQueue) {
+        loop {
+            let backlog = queue.take_backlog().await;
+            for (_, object) in &backlog {
+                self.sync_accounts_for(object);
+            }
+            self.probe_for(&backlog).await;
+
+            for (read_at, object) in backlog {
+                let Some(update) = self.status_update(&object).await else {
+                    continue;
+                };
+
+                let due_at = read_at + update.delay;
+                if due_at <= Instant::now() {
+                    self.patch_status(&object, update.patch).await;
+                } else {
+                    sleep_until(due_at).await;
+                    self.write_status(&object).await;
+                }
+            }
+        }
     }
 
     async fn write_or_delay(&self, read_at: Instant, object: RevocationObject, delayed: &Queue) {
@@ -263,7 +297,7 @@ impl StatusReporter {
         }
     }
 
-    async fn write_outdated(&self, awaiting_probe: &Queue) {
+    async fn write_outdated(&self, queue: &StatusQueue) {
         loop {
             self.has_outdated.notified().await;
             let names = std::mem::take(&mut *lock(&self.outdated));
@@ -271,9 +305,7 @@ impl StatusReporter {
             for name in names {
                 let response = get_if_exists(&self.clients.slow.api, &name).await;
                 match response.map(|object| object.map(RevocationObject::new)) {
-                    Ok(Some(object)) if self.probes.are_needed_for(&object) => {
-                        let _full = awaiting_probe.try_send((Instant::now(), object));
-                    }
+                    Ok(Some(object)) if self.probes.are_needed_for(&object) => queue.push(object),
                     Ok(Some(object)) => self.write_status(&object).await,
                     Ok(None) => {}
                     Err(error) => self.log_status_error(&error),
@@ -358,4 +390,12 @@ impl StatusReporter {
             );
         }
     }
+}
+
+/// `revoke` and the web page leave `loggedInBefore` unset. A restore, a logout and the replacement
+/// of a block set it.
+fn is_urgent(object: &RevocationObject, now: Timestamp) -> bool {
+    let is_new = now.since(object.created_at.unwrap_or(now)) <= MAX_URGENT_AGE;
+    let revocation = object.validate();
+    is_new && revocation.is_ok_and(|it| it.spec().logged_in_before.is_none())
 }

@@ -13,7 +13,7 @@ use gatepass_enforcement::clock::Clock;
 use gatepass_enforcement::kubernetes::clients::Clients;
 use gatepass_enforcement::kubernetes::fake::{FakeApiServer, Incident};
 use gatepass_enforcement::kubernetes::resource::ResourceClient;
-use gatepass_enforcement::revocations::View;
+use gatepass_enforcement::revocations::{STATUS_QUEUE_SIZE, View};
 use serde_json::{Value, json};
 
 use super::*;
@@ -189,4 +189,27 @@ async fn revocation_that_reuses_a_version_after_a_restore_gets_a_status() {
     fixture.advance_clocks(5).await;
 
     assert!(fixture.has_status("bob"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn restored_blocks_all_get_a_status_and_do_not_delay_a_new_one() {
+    let fixture = Fixture::new();
+    fixture.parts.statuses.mark_enforced();
+    let names = Vec::from_iter((0..STATUS_QUEUE_SIZE + 50).map(|number| format!("left-{number}")));
+    for name in &names {
+        let mut spec = block_of(name);
+        spec["loggedInBefore"] = "2025-01-01T00:00:00Z".into();
+        fixture.insert(name, spec);
+    }
+    fixture.api_server.set_incident(slow_etcd(1));
+    tokio::spawn(fixture.parts.run());
+    fixture.advance_clocks(10).await;
+
+    fixture.insert("urgent", block_of("bob"));
+    fixture.advance_clocks(5).await;
+    assert!(fixture.has_status("urgent"));
+
+    fixture.api_server.set_incident(Incident::default());
+    fixture.advance_clocks(20).await;
+    assert!(names.iter().all(|name| fixture.has_status(name)));
 }

@@ -91,7 +91,7 @@ impl Fixture {
     fn follow_forever(&self) -> impl Future<Output = ()> + use<> {
         let view = Arc::clone(&self.view);
         async move {
-            let (queue, _) = StatusQueue::new(|_| true);
+            let queue = StatusQueue::new(|_| true, |_| true);
             tokio::join!(view.follow_forever(&queue), view.run_slow_checks(&queue));
         }
     }
@@ -411,7 +411,7 @@ async fn put_applies_immediately_and_merges() {
 async fn relist_reconciles_concurrent_writes() {
     let fixture = Fixture::new();
     fixture.api_server.state().slow = true;
-    let (status_queue, _receiver) = StatusQueue::new(|_| true);
+    let status_queue = StatusQueue::new(|_| true, |_| true);
     let write = async {
         fixture
             .writer

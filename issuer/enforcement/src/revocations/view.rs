@@ -43,10 +43,10 @@ impl View {
     }
 
     /// Follows the revocations, and deletes expired ones. Returns only if one of its tasks panics.
-    pub async fn run(self: Arc<Self>, status_queue: StatusQueue) {
+    pub async fn run(self: Arc<Self>, status_queue: Arc<StatusQueue>) {
         // A list can compute for a long time, which must not delay the watch.
         let mut tasks = JoinSet::new();
-        let (view, queue) = (Arc::clone(&self), status_queue.clone());
+        let (view, queue) = (Arc::clone(&self), Arc::clone(&status_queue));
         tasks.spawn(async move { view.run_slow_checks(&queue).await });
 
         tokio::select! {

@@ -30,6 +30,8 @@ pub(super) struct Probes {
     /// Set if probes are enabled.
     observer: OnceLock<Observer>,
     latest: Mutex<Option<ProbeResult>>,
+    /// The names of the revocations to confirm once a probe passes.
+    unconfirmed: Mutex<BTreeSet<String>>,
 }
 
 impl Probes {
@@ -75,11 +77,10 @@ impl StatusReporter {
         mut queue: mpsc::Receiver<(Instant, RevocationObject)>,
         delayed: &Queue,
     ) {
-        let Some(observer) = self.probes.observer.get() else {
+        if self.probes.observer.get().is_none() {
             return;
-        };
+        }
 
-        let mut unconfirmed = BTreeSet::new();
         loop {
             let mut waiting = Vec::new();
             let _elapsed = timeout(
@@ -88,16 +89,7 @@ impl StatusReporter {
             )
             .await;
 
-            let result = webhook_probe::probe(&*self.clients.connections, PROBE_CONNECTIONS).await;
-            self.probes.record(&result);
-            observer(&result);
-
-            let has_passed = result == ProbeResult::Passed;
-            if has_passed {
-                self.mark_webhook_called();
-                self.mark_outdated(std::mem::take(&mut unconfirmed));
-            }
-
+            let result = self.probe(&waiting).await;
             for (read_at, mut object) in waiting {
                 // Another replica may have confirmed the revocation during the probe. The warning
                 // would then be lost in a conflict.
@@ -107,12 +99,34 @@ impl StatusReporter {
                     object = RevocationObject::new(current);
                 }
 
-                if !has_passed && unconfirmed.len() < STATUS_QUEUE_SIZE {
-                    unconfirmed.insert(object.name.clone());
-                }
                 self.write_or_delay(read_at, object, delayed).await;
             }
         }
+    }
+
+    /// Probes if the status of one of these revocations depends on that.
+    pub(super) async fn probe_for(&self, waiting: &[(Instant, RevocationObject)]) {
+        if waiting.iter().any(|(_, it)| self.probes.are_needed_for(it)) {
+            self.probe(waiting).await;
+        }
+    }
+
+    async fn probe(&self, waiting: &[(Instant, RevocationObject)]) -> ProbeResult {
+        let result = webhook_probe::probe(&*self.clients.connections, PROBE_CONNECTIONS).await;
+        self.probes.record(&result);
+        if let Some(observer) = self.probes.observer.get() {
+            observer(&result);
+        }
+
+        let mut unconfirmed = lock(&self.probes.unconfirmed);
+        if result == ProbeResult::Passed {
+            self.mark_webhook_called();
+            self.mark_outdated(std::mem::take(&mut *unconfirmed));
+        } else {
+            let room = STATUS_QUEUE_SIZE - unconfirmed.len();
+            unconfirmed.extend(waiting.iter().take(room).map(|(_, it)| it.name.clone()));
+        }
+        result
     }
 }
 
@@ -248,5 +262,20 @@ mod tests {
                 .message
                 .contains("not tested")
         );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn restored_revocation_is_confirmed_only_by_a_probe() {
+        let fixture = Fixture::start();
+        fixture.parts.statuses.mark_webhook_called();
+        fixture.close_port();
+        let spec = json!({"target": {"user": "bob"}, "loggedInBefore": "2026-01-01T00:00:00Z"});
+        let object = json!({"metadata": {"name": "old"}, "spec": spec});
+        fixture.api_server.state().insert("old", object);
+        assert_eq!(fixture.status("old").await.reason(), NOT_ASKED);
+
+        fixture.open_port();
+        sleep(PROBE_INTERVAL).await;
+        assert!(fixture.status("old").await.is_enforced());
     }
 }

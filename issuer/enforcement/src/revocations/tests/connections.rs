@@ -103,7 +103,8 @@ async fn busy_replica_does_not_take_a_late_response_for_a_quick_one() {
 #[tokio::test(start_paused = true)]
 async fn silent_connection_fails_the_first_list_five_seconds_after_its_handshake() {
     let (server, view) = SlowServer::with_view().await;
-    let list = tokio::spawn(async move { view.relist(&StatusQueue::new(|_| true).0).await });
+    let list =
+        tokio::spawn(async move { view.relist(&StatusQueue::new(|_| true, |_| true)).await });
 
     let _silent_stream = server.receive_request().await;
     let sent_at = Instant::now();

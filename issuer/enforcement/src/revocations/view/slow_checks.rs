@@ -64,7 +64,15 @@ impl View {
     /// Runs the checks that [`Self::follow_forever`] requests. Never returns.
     pub(in crate::revocations) async fn run_slow_checks(&self, status_queue: &StatusQueue) {
         let checks = &self.slow_checks;
+        let list_after_overflows = async {
+            loop {
+                status_queue.wait_until_list_is_needed().await;
+                checks.request_list();
+            }
+        };
+
         tokio::join!(
+            list_after_overflows,
             run_on_request(
                 &checks.list_request,
                 || self.list_interval(),
@@ -144,15 +152,21 @@ impl View {
         let list_len = &self.slow_checks.list_len;
         let mut snapshot = Snapshot::default();
         let mut outdated = Vec::new();
+        let mut has_overflowed = false;
         let listing = client.list(parameters, |revocation: RevocationObject| {
             snapshot.add(&revocation);
             list_len.fetch_max(snapshot.len(), Ordering::Relaxed);
 
             let is_changed = parse_version(&revocation.version) > changed_after;
             let is_settled = revocation.status.is_enforced() && !is_changed;
-            let has_room = outdated.len() < STATUS_QUEUE_SIZE;
-            if !is_settled && has_room && status_queue.wants(&revocation) {
+            if is_settled || !status_queue.wants(&revocation) {
+                return;
+            }
+
+            if outdated.len() < STATUS_QUEUE_SIZE || status_queue.is_urgent(&revocation) {
                 outdated.push(revocation);
+            } else {
+                has_overflowed |= !revocation.status.is_enforced();
             }
         });
         let version = parse_version(&listing.await?);
@@ -168,6 +182,9 @@ impl View {
         for mut revocation in outdated {
             revocation.listed_at = Some(started_at);
             status_queue.push(revocation);
+        }
+        if has_overflowed {
+            status_queue.mark_overflowed();
         }
         Ok(())
     }
