@@ -16,7 +16,7 @@ use gatepass_enforcement::clock::Clock;
 use gatepass_enforcement::gateway::{Observation, Services};
 use gatepass_enforcement::kubernetes::clients::Clients;
 use gatepass_enforcement::metrics::Metrics;
-use gatepass_enforcement::revocations::{RevocationRecorder, View, Writer};
+use gatepass_enforcement::revocations::{Block, RevocationRecorder, View, Writer};
 
 use crate::accounts::Accounts;
 use crate::config::active::SharedConfig;
@@ -111,6 +111,11 @@ impl App {
                 () = writer.store_replacements_forever() => {}
             }
         }
+    }
+
+    /// The blocks that refuse logins now.
+    pub(crate) fn blocks(&self) -> Vec<Block> {
+        self.view.blocks()
     }
 
     /// Returns the services for a gateway.

@@ -5,6 +5,7 @@ mod attacks;
 mod fixture;
 mod pages;
 mod recording;
+mod stolen_laptop;
 
 use std::process::Command;
 use std::time::Instant;
@@ -306,13 +307,11 @@ fn active_users_page_lists_and_revokes_across_replicas() {
     });
 
     let auditor = fixture.browser("audrey", "auditors", "/v1/people");
-    auditor
-        .open(&page_url)
-        .press("Revoke paul")
-        .wait_for_text("cannot create resource");
+    let text = auditor.open(&page_url).wait_for_text("paul");
+    assert!(!text.contains("Revoke and block"), "{text}");
     carol
         .press("Revoke and block paul")
-        .wait_for_text("Revoked access for paul");
+        .wait_for_text("The revocation is in effect");
     until("Paul's log stream is closed", || paul_logs.exit_status());
     assert!(pia_logs.exit_status().is_none());
     paul.gatepass(&["login"])
@@ -358,7 +357,7 @@ fn active_users_page_lists_and_revokes_across_replicas() {
     carol.run("document.getElementById('user').value = 'ida'");
     carol
         .press("Block user")
-        .wait_for_text("no issuer knows the name ida");
+        .wait_for_text("No issuer has seen the target");
     fixture.idp.set_user("ida", &json!({"groups": ["shop"]}));
     let ida = fixture.machine("ida");
     until("a user who was not listed is blocked", || {
@@ -390,7 +389,7 @@ fn approval_requires_genuine_form_and_fresh_login() {
             .wait_for_text("alice requests the cluster-admin role")
             .contains("INC-42:<b>disk")
     );
-    let form_token = ben.run("document.forms[0].shown.value");
+    let form_token = ben.run("document.querySelector('[name=shown]').value");
     let assert_post_refused = |tab: &Tab, form_token: &Value| {
         let form = format!(
             "<form method=post action={link}><input name=agree value=yes><input name=shown \
@@ -468,7 +467,7 @@ fn explains_login_failures() {
     tab.press("Log in again").wait_for_text("nonce");
     fixture.idp.set(&json!({"fail": {"/token": 503}}));
     tab.press("Log in again")
-        .wait_for_text("returned no ID token");
+        .wait_for_text("responded with 503");
     fixture.idp.set(&json!({"fail": {}}));
 
     let check = || {

@@ -16,6 +16,7 @@ mod status_queue;
 mod view;
 mod write;
 
+pub use blocks::Block;
 pub use change_log::RevocationRecorder;
 pub use revocation_object::RevocationObject;
 pub use status_queue::{STATUS_QUEUE_SIZE, StatusQueue};

@@ -3,13 +3,16 @@
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
+use std::sync::Mutex;
 
 use gatepass_api::Token;
 use gatepass_http::oauth::{self, Client};
 use gatepass_transport::https::error_chain;
+use gatepass_transport::sync::lock;
+use oauth2::http::StatusCode;
 use oauth2::{
     AsyncHttpClient, AuthUrl, AuthorizationCode, CsrfToken, HttpRequest, HttpResponse,
-    PkceCodeChallenge, PkceCodeVerifier, RedirectUrl, TokenUrl,
+    PkceCodeChallenge, PkceCodeVerifier, RedirectUrl, RequestTokenError, TokenUrl,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -90,8 +93,16 @@ impl CodeFlow<'_> {
         let transport = TokenTransport::new(&self.http, self.client_id, self.secret);
 
         let tokens = request.request_async(&transport).await;
-        let tokens =
-            tokens.map_err(|error| FlowError::Token(oauth::single_line(&error_chain(&error))))?;
+        let tokens = tokens.map_err(|error| {
+            // An error page is no OAuth error, and the parser's complaint would explain nothing.
+            let is_oauth_error = matches!(error, RequestTokenError::ServerResponse(_));
+            FlowError::Token(match *lock(&transport.status) {
+                Some(status) if !status.is_success() && !is_oauth_error => {
+                    format!("its token endpoint responded with {status}")
+                }
+                _ => oauth::single_line(&error_chain(&error)),
+            })
+        })?;
         let token = tokens.id_token().cloned();
         token.ok_or_else(|| FlowError::Token("the token response has no `id_token`".into()))
     }
@@ -117,6 +128,8 @@ pub(crate) struct TokenTransport {
     http: reqwest::Client,
     client_id: String,
     secret: Option<Token>,
+    /// The status of the latest response.
+    status: Mutex<Option<StatusCode>>,
 }
 
 impl TokenTransport {
@@ -125,6 +138,7 @@ impl TokenTransport {
             http: http.clone(),
             client_id: client_id.to_owned(),
             secret: secret.map(|secret| Token::new(secret.to_owned())),
+            status: Mutex::default(),
         }
     }
 }
@@ -136,12 +150,11 @@ impl<'c> AsyncHttpClient<'c> for TokenTransport {
     fn call(&'c self, request: HttpRequest) -> Self::Future {
         let secret = self.secret.as_ref().map(Token::expose);
         let send = |request| send(self.http.clone(), request);
-        Box::pin(oauth::send_with_secret(
-            request,
-            &self.client_id,
-            secret,
-            send,
-        ))
+        Box::pin(async move {
+            let response = oauth::send_with_secret(request, &self.client_id, secret, send).await?;
+            *lock(&self.status) = Some(response.status());
+            Ok(response)
+        })
     }
 }
 
@@ -187,6 +200,22 @@ mod tests {
         provider.respond("/token", r#"{"access_token": "a", "id_token": "i"}"#);
 
         assert_eq!(redeem(&provider, Some("s")).await.unwrap().expose(), "i");
+    }
+
+    #[tokio::test]
+    async fn redeem_reports_the_status_of_an_error_page() {
+        for (status, body, expected) in [
+            (503, "<html>Later</html>", "503 Service Unavailable"),
+            (404, "", "404 Not Found"),
+            (400, r#"{"error": "invalid_grant"}"#, "invalid_grant"),
+        ] {
+            let provider = FakeProvider::start().await;
+            provider.respond_with("/token", status, None, body);
+
+            let error = redeem(&provider, None).await.unwrap_err().to_string();
+
+            assert!(error.ends_with(expected), "{error}");
+        }
     }
 
     async fn redeem(provider: &FakeProvider, secret: Option<&str>) -> Result<Token, FlowError> {

@@ -84,13 +84,18 @@ impl Notice {
     }
 
     fn sentence(&self) -> String {
-        let message = self.message.trim_start_matches(MESSAGE_PREFIX);
-        let mut sentence = format!("{}.", message.trim_end_matches('.'));
-        if let Some(first) = sentence.get_mut(..1) {
-            first.make_ascii_uppercase();
-        }
-        sentence
+        sentence(&self.message)
     }
+}
+
+/// Turns an error message into a sentence.
+pub(super) fn sentence(message: &str) -> String {
+    let message = message.trim_start_matches(MESSAGE_PREFIX);
+    let mut sentence = format!("{}.", message.trim_end_matches('.'));
+    if let Some(first) = sentence.get_mut(..1) {
+        first.make_ascii_uppercase();
+    }
+    sentence
 }
 
 /// Renders a page with the common layout and security headers.

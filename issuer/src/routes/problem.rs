@@ -58,6 +58,22 @@ impl Problem {
         }
     }
 
+    /// The page for a user who has opened the address in a browser.
+    fn into_notice(self) -> Notice {
+        let (title, message) = match self.code {
+            Code::NotFound | Code::MethodNotAllowed => (
+                "Page not found",
+                "there is no page at this address. Check that the link is complete".into(),
+            ),
+            _ => ("Request failed", self.client_message()),
+        };
+        Notice {
+            title,
+            message,
+            links: Vec::new(),
+        }
+    }
+
     fn into_document(self, request_id: String, now: Timestamp) -> gatepass_api::Problem {
         gatepass_api::Problem {
             kind: format!("{PROBLEM_TYPE_PREFIX}{}", self.code),
@@ -111,10 +127,16 @@ pub(super) async fn finish_response(
 
     let method = request.method().clone();
     let path = request.uri().path().to_owned();
+    let destination = request.headers().get("sec-fetch-dest");
+    let is_for_page = destination.is_some_and(|destination| destination == "document");
     let mut response = next.run(request).await;
     tracing::debug!(
         request_id = id, %method, path = %sanitize(&path, 128), status = response.status().as_u16(), "request completed"
     );
+
+    if is_for_page && let Some(problem) = response.extensions_mut().remove::<Problem>() {
+        response.extensions_mut().insert(problem.into_notice());
+    }
 
     if let Some(notice) = response.extensions_mut().remove::<Notice>() {
         let is_refusal = !response.status().is_success();

@@ -6,9 +6,10 @@
 //! | module | contents |
 //! |---|---|
 //! | `dashboard` | `/ui`: the files and API calls of Headlamp, the Kubernetes dashboard |
-//! | `active_users` | `/v1/people`: active users, recent refusals and revocation |
+//! | `active_users` | `/v1/people`: active users, blocks, recent refusals and revocation |
 //! | `approval` | `/v1/approve/ID`: approving or denying a sudo request |
 //! | `login`, `callback` | the start and the end of an OIDC login |
+//! | `logout` | ends the browser's session |
 //! | `browser_request` | the request extractor and error pages |
 
 mod active_users;
@@ -17,6 +18,7 @@ mod browser_request;
 mod callback;
 mod dashboard;
 mod login;
+mod logout;
 
 use std::sync::Arc;
 
@@ -42,6 +44,7 @@ pub(super) fn routes() -> Router<Arc<App>> {
         .route("/ui/clusters/main/set-token", post(dashboard::log_out))
         .route("/ui/clusters/main/{*path}", any(dashboard::proxy_api))
         .route("/v1/login", get(login::log_in_again))
+        .route("/v1/browser-logout", post(logout::submit))
         .route(path::CALLBACK, get(callback::complete_login))
         .route("/v1/welcome", get(callback::check_cookies))
         .route(

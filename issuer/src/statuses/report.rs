@@ -190,14 +190,17 @@ impl StatusReporter {
             .inspect(|view| view.blocks_of(username, now).map(str::to_owned).collect())
     }
 
+    /// Reads a revocation's status; `None` if the object does not exist.
+    pub(crate) async fn status(&self, name: &str) -> Result<Option<Status>, String> {
+        let object = get_if_exists(&self.clients.slow.api, name).await;
+        let object = object.map_err(|error| error_message(&error))?;
+        Ok(object.map(|object| RevocationObject::new(object).status))
+    }
+
     /// Waits until the replicas have written a new revocation's status, and returns it. The status
     /// is empty if none wrote it in time.
     pub(crate) async fn settled_status(&self, name: &str) -> Result<Status, String> {
-        let read = async || {
-            let object = self.clients.slow.api.get(name).await;
-            let object = object.map_err(|error| error_message(&error))?;
-            Ok::<_, String>(RevocationObject::new(object).status)
-        };
+        let read = async || self.status(name).await.map(Option::unwrap_or_default);
 
         let deadline = Instant::now() + CONFIRMATION_TIMEOUT;
         while read().await?.condition(ACCEPTED).is_none() && Instant::now() < deadline {

@@ -130,6 +130,11 @@ impl OidcError {
         }
     }
 
+    /// The provider's OAuth error code, unescaped. It is empty for other failures.
+    pub(crate) fn code(&self) -> &str {
+        &self.code
+    }
+
     pub fn hint(&self) -> &'static str {
         match self.kind {
             // Also suggest a new login, because some providers respond with 500 to every refresh

@@ -32,6 +32,8 @@ pub enum MacDomain {
     BrowserLogin,
     /// The hidden form field that records which `sudo` request an approver saw in the browser.
     ApprovalForm,
+    /// The link to the result of a revocation from the active-users page.
+    RevocationResult,
     /// A request from one replica to another.
     ReplicaRequest,
     /// The ID of a notification.
@@ -47,6 +49,7 @@ impl MacDomain {
             Self::SudoTicket => "gatepass/ticket/v1",
             Self::BrowserLogin => "gatepass/login/v1",
             Self::ApprovalForm => "gatepass/shown/v1",
+            Self::RevocationResult => "gatepass/revocation-result/v1",
             Self::ReplicaRequest => "gatepass/replica/v1",
             Self::Notification => "gatepass/notification/v1",
         }

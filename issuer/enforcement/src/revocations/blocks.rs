@@ -30,6 +30,17 @@ pub(super) struct Blocks {
     unstored: BTreeMap<String, Replacement>,
 }
 
+/// A block that is in effect.
+#[derive(Clone, Debug)]
+pub struct Block {
+    pub name: String,
+    pub target: Target,
+    pub reason: Option<String>,
+    /// Its `loggedInBefore`, which unlike its creation time survives a restore.
+    pub since: Timestamp,
+    pub expires_at: Option<Timestamp>,
+}
+
 /// The blocks in a list, by name.
 #[derive(Default)]
 pub(super) struct ListedBlocks(BTreeMap<String, RevocationObject>);
@@ -112,6 +123,20 @@ impl Blocks {
         for new in listed.into_values() {
             self.follow(None, Some(new), view, moment);
         }
+    }
+
+    pub(super) fn in_effect(&self, now: Timestamp) -> Vec<Block> {
+        let describe = |(name, known): (&String, &KnownBlock)| {
+            let revocation = known.object.validate().ok()?;
+            (!revocation.is_expired(now)).then(|| Block {
+                name: name.clone(),
+                target: revocation.spec().target.clone(),
+                reason: revocation.spec().reason.clone(),
+                since: revocation.logged_in_before(),
+                expires_at: revocation.expires_at(),
+            })
+        };
+        self.known.iter().filter_map(describe).collect()
     }
 
     pub(super) fn has_unstored(&self) -> bool {

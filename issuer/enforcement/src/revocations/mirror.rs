@@ -9,7 +9,7 @@ use gatepass_core::timestamp::Timestamp;
 use gatepass_transport::sync::lock;
 use tokio::sync::Notify;
 
-use super::blocks::{Blocks, ListedBlocks, Moment, Replacement};
+use super::blocks::{Block, Blocks, ListedBlocks, Moment, Replacement};
 use super::change_log::{self, ChangeLog};
 use super::progress::{Check, Progress, Reading};
 use super::revocation_object::RevocationObject;
@@ -195,6 +195,10 @@ impl Mirror {
             self.change_log.object_applied(&revocation);
             state.own_writes.insert(revocation.name.clone(), revocation);
         });
+    }
+
+    pub(super) fn blocks(&self) -> Vec<Block> {
+        lock(&self.state).blocks.in_effect((self.clock)())
     }
 
     /// Waits until there are replacements of blocks to store, and returns their names.

@@ -13,6 +13,7 @@ use tokio::task::JoinSet;
 #[cfg(test)]
 pub(super) use watch::LARGE_LIST;
 
+use super::blocks::Block;
 use super::change_log::RevocationRecorder;
 use super::failure::remedy;
 use super::mirror::Mirror;
@@ -60,6 +61,11 @@ impl View {
     /// Records each change of the revocations in the audit log, for as long as the result exists.
     pub fn record_changes(&self, audit: AuditLog, cluster_id: String) -> Arc<RevocationRecorder> {
         self.mirror.change_log.start(audit, cluster_id)
+    }
+
+    /// The blocks that refuse logins now.
+    pub fn blocks(&self) -> Vec<Block> {
+        self.mirror.blocks()
     }
 
     /// Checks that the issuer can list revocations. The error includes a remedy.

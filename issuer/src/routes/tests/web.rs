@@ -20,6 +20,8 @@ struct Browser<'a> {
     cookies: Vec<String>,
     /// The URL that the gateway forwards to. By default, nothing listens there.
     api_server: String,
+    /// Where the latest form redirected to.
+    location: String,
 }
 
 /// An issuer with sudo roles and the dashboard.
@@ -80,6 +82,7 @@ impl<'a> Browser<'a> {
             issuer,
             cookies: Vec::new(),
             api_server: "http://127.0.0.1:1".into(),
+            location: String::new(),
         }
     }
 
@@ -122,6 +125,22 @@ impl<'a> Browser<'a> {
         read_html(self.send(Method::GET, path, "document").await).await
     }
 
+    /// Submits a form, and follows a redirect. `site` is the value of the `Sec-Fetch-Site` header.
+    async fn post(&mut self, path: &str, form: String, site: &str) -> (u16, String) {
+        let request = Request::post(path)
+            .header("content-type", "application/x-www-form-urlencoded")
+            .header("sec-fetch-site", site)
+            .header("sec-fetch-dest", "document");
+        let mut response = self.submit(request, form.into()).await;
+
+        if let Some(location) = response.headers().get("location") {
+            self.location = location.to_str().unwrap().to_owned();
+            let location = self.location.clone();
+            response = self.send(Method::GET, &location, "document").await;
+        }
+        (response.status().as_u16(), read_html(response).await)
+    }
+
     async fn log_out(&mut self) -> StatusCode {
         let response = self
             .send(Method::POST, "/ui/clusters/main/set-token", "empty")
@@ -144,6 +163,23 @@ async fn logout_clears_the_cookie_even_if_the_revocation_fails() {
             "{page}"
         );
         assert_eq!(page.contains("could not be revoked"), is_broken, "{page}");
+    }
+}
+
+#[tokio::test]
+async fn logout_button_needs_the_same_origin_and_no_dashboard() {
+    let issuer = browser::issuer();
+    let mut browser = Browser::log_in(&issuer, "bob").await;
+
+    for (site, text, revocation_count) in [
+        ("cross-site", "No changes were made", 0),
+        ("same-origin", "Logged out", 1),
+    ] {
+        let form = "next=/v1/people".to_owned();
+        let (_, page) = browser.post("/v1/browser-logout", form, site).await;
+
+        assert!(page.contains(text), "{page}");
+        assert_eq!(issuer.stored_revocations().len(), revocation_count);
     }
 }
 
@@ -193,7 +229,7 @@ async fn approver_can_approve_again_after_a_logout() {
     );
     let page = browser.open(&path).await;
     assert!(
-        page.contains("You have approved") && !page.contains("<button"),
+        page.contains("You have approved") && !page.contains("Approve</button>"),
         "{page}"
     );
 

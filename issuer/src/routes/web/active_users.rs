@@ -1,36 +1,41 @@
-//! `/v1/people`: shows active users and recent refusals to any user who may list revocations. The
-//! *Revoke* button creates a revocation by impersonating the logged-in user, so the API server's
-//! RBAC decides whether it is allowed.
+//! `/v1/people`: shows active users, blocks and recent refusals to any user who may list
+//! revocations. The *Revoke* button creates a revocation as the logged-in user.
 
+mod api;
+mod filter;
 mod page;
+mod result;
 
 use std::fmt::Display;
-use std::sync::Arc;
 use std::time::Duration;
 
+use api::ApiFailure;
 use axum::Json;
-use axum::body::{Body, to_bytes};
-use axum::extract::Request;
-use axum::http::header::{ACCEPT, ACCEPT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, UPGRADE};
-use axum::http::{HeaderValue, Method, StatusCode, Uri};
-use axum::response::{IntoResponse as _, Response};
+use axum::body::Body;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse as _, Redirect, Response};
+use filter::Filter;
 use gatepass_api::path;
-use gatepass_api::revocation::verdict::{AccountReport, Verdict};
-use gatepass_api::revocation::{API_VERSION, KIND, MAX_SESSION_SECONDS, RevocationSpec, Target};
+use gatepass_api::revocation::verdict::{CONFIRMATION_TIMEOUT, SETTLE_TIME, Verdict};
+use gatepass_api::revocation::{MAX_SESSION_SECONDS, RevocationSpec, Target};
+use gatepass_core::flows::credential::GatewayCredential;
 use gatepass_enforcement::gateway::{CredentialSource, Rejection};
-use gatepass_escape::{argument, check_typed_name};
-use gatepass_transport::upload::Upload;
-use page::{ActiveUsersPage, Banner};
-use serde_json::{Value, json};
+use gatepass_escape::check_typed_name;
+use page::{ActiveUsersPage, Lists};
+use result::{ActionResult, StoredRevocation};
+use tokio::time::timeout;
+use url::form_urlencoded::Serializer;
 
 use super::browser_request::{BrowserRequest, EarlyResponse};
-use crate::routes::page::{Link, html_page};
+use super::login::{access_denied, unavailable};
+use crate::routes::page::{Link, html_page, sentence};
 use crate::routes::replicas;
 
-const REVOCATIONS_URI: &str = "/apis/gatepass.dev/v1alpha1/revocations?limit=1";
 /// The lifetime of a revocation that is not a block, the same as with `kubectl gatepass revoke`.
 const REVOCATION_TTL: Duration = Duration::from_secs(MAX_SESSION_SECONDS);
-const NOT_REVOKED_TITLE: &str = "Access was not revoked";
+/// How long the page waits for the API server. It is longer than a call to a slow etcd.
+const READ_TIMEOUT: Duration = Duration::from_secs(15);
+const NO_RESPONSE: &str = "the API server did not respond in time";
 
 /// Returns HTML to browsers and JSON to kubectl.
 pub(super) async fn show(browser: BrowserRequest) -> Result<Response, EarlyResponse> {
@@ -38,7 +43,7 @@ pub(super) async fn show(browser: BrowserRequest) -> Result<Response, EarlyRespo
         &browser.context.head.headers,
         &browser.context.head.extensions,
     ) {
-        return render_page(&browser, Vec::new()).await;
+        return render_page(&browser).await;
     }
 
     let response = match browser.authenticate(CredentialSource::TokenOrCertificate) {
@@ -51,7 +56,7 @@ pub(super) async fn show(browser: BrowserRequest) -> Result<Response, EarlyRespo
                 .audit_refusal(&browser.context.head, &credential, &refusal);
             refusal.into_response(false)
         }
-        Ok(_) => call_revocations_api(&browser, CredentialSource::TokenOrCertificate, None).await,
+        Ok(_) => api::list_revocations(&browser, CredentialSource::TokenOrCertificate).await,
         Err(refusal) => refusal.into_response(false),
     };
     if !response.status().is_success() {
@@ -102,155 +107,132 @@ pub(super) async fn revoke(
         return Err(refuse(why));
     }
 
-    let revocation = json!({"apiVersion": API_VERSION, "kind": KIND, "metadata": {"generateName": "user-"}, "spec": spec});
-    let response = call_revocations_api(&browser, CredentialSource::Cookie, Some(revocation)).await;
-    let created = require_success(response, NOT_REVOKED_TITLE).await?;
-    let name = created["metadata"]["name"].as_str().unwrap_or_default();
+    let created = api::create_revocation(&browser, &spec).await;
+    let name = created.map_err(creation_failed)?;
 
-    let banners = match browser.app.statuses.settled_status(name).await {
-        Ok(status) => verdict_banners(
-            &spec,
-            Verdict::new(&spec.target, &status, false),
-            AccountReport::new(&spec, &status),
-        ),
-        Err(error) => vec![unconfirmed(user, &error)],
+    // The next page reads the status, and says so if there is none.
+    let settled = browser.app.statuses.settled_status(&name);
+    let _settled = timeout(CONFIRMATION_TIMEOUT + SETTLE_TIME, settled).await;
+
+    let stored = StoredRevocation {
+        session: operator.session_id().to_owned(),
+        name,
+        spec,
     };
-    render_page(&browser, banners).await
+    let query = Serializer::new(String::new())
+        .append_pair("filter", &browser.field("filter"))
+        .append_pair(result::PARAMETER, &stored.encode(&browser))
+        .finish();
+    Ok(Redirect::to(&format!("{}?{query}", path::PEOPLE)).into_response())
+}
+
+fn creation_failed(ApiFailure { status, detail }: ApiFailure) -> EarlyResponse {
+    if !status.is_server_error() {
+        return not_revoked(
+            status,
+            format!("the request was refused. Details: {detail}"),
+        );
+    }
+
+    let message = format!(
+        "the cluster is unavailable, and may or may not have stored the revocation. Try again, or \
+         run `kubectl gatepass revoke` with an administrator's kubeconfig. Details: {detail}"
+    );
+    let title = "The user may still have access";
+    EarlyResponse::with_links(status, title, message, [link_to_list()])
 }
 
 fn not_revoked(status: StatusCode, why: impl Display) -> EarlyResponse {
-    let link = Link {
+    EarlyResponse::with_links(status, "Access was not revoked", why, [link_to_list()])
+}
+
+fn link_to_list() -> Link {
+    Link {
         label: "Open the list again",
         url: path::PEOPLE.into(),
+    }
+}
+
+async fn render_page(browser: &BrowserRequest) -> Result<Response, EarlyResponse> {
+    // During an outage, the gateway admits nobody. An operator must still learn of their own action.
+    let viewer = match browser.require_login() {
+        Ok(viewer) => viewer,
+        Err(refusal) if refusal.is_outage() => browser.last_credential().ok_or(refusal)?,
+        Err(refusal) => return Err(refusal),
     };
-    EarlyResponse::with_links(status, NOT_REVOKED_TITLE, why, [link])
+
+    let (result, lists) = tokio::join!(read_result(browser, &viewer), read_lists(browser));
+    let (status, warnings, lists) = match lists {
+        Ok(lists) => (StatusCode::OK, missing_replicas(&lists), Some(lists)),
+        Err(failure) if result.is_some() => {
+            (failure.status, vec![sentence(&explain(&failure))], None)
+        }
+        Err(failure) if failure.status == StatusCode::FORBIDDEN => {
+            return Err(access_denied(
+                failure.status,
+                explain(&failure),
+                path::PEOPLE,
+            ));
+        }
+        Err(failure) => return Err(unavailable(failure.status, explain(&failure), path::PEOPLE)),
+    };
+
+    let page = ActiveUsersPage {
+        cluster: &browser.cluster().name,
+        viewer: &viewer.identity().username,
+        result,
+        warnings,
+        filter: Filter::new(&browser.field("filter")),
+        lists,
+    };
+    Ok((status, html_page("Active users", &page)).into_response())
 }
 
-/// Sends a request through the gateway as the requesting user. It creates `new_revocation`. If that
-/// is `None`, it lists revocations, which callers do only to check that the user has permission to.
-async fn call_revocations_api(
-    browser: &BrowserRequest,
-    source: CredentialSource,
-    new_revocation: Option<Value>,
-) -> Response {
-    let mut head = browser.context.head.clone();
-    (head.method, head.uri) = (
-        if new_revocation.is_some() {
-            Method::POST
-        } else {
-            Method::GET
-        },
-        Uri::from_static(REVOCATIONS_URI),
-    );
-    for name in [ACCEPT, ACCEPT_ENCODING, CONTENT_LENGTH, UPGRADE] {
-        head.headers.remove(name);
-    }
-    head.headers
-        .insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    head.extensions.remove::<Upload>();
+async fn read_result(browser: &BrowserRequest, viewer: &GatewayCredential) -> Option<ActionResult> {
+    let stored = StoredRevocation::decode(browser, viewer.session_id())?;
 
-    let request = Request::from_parts(
-        head,
-        new_revocation.map_or(Body::empty(), |json| json.to_string().into()),
-    );
-    let response = Arc::clone(&browser.gateway).forward(request, source).await;
-    response.unwrap_or_else(|refusal| refusal.into_response(false))
+    let status = timeout(READ_TIMEOUT, browser.app.statuses.status(&stored.name)).await;
+    Some(stored.describe(status.unwrap_or_else(|_| Err(NO_RESPONSE.into()))))
 }
 
-/// Returns the object in a successful response. It is null if the object is large.
-async fn require_success(
-    response: Response,
-    error_title: &'static str,
-) -> Result<Value, EarlyResponse> {
-    let status = response.status();
-    let body = to_bytes(response.into_body(), 64 * 1024).await;
-    let object: Value = serde_json::from_slice(&body.unwrap_or_default()).unwrap_or_default();
-    if status.is_success() {
-        return Ok(object);
-    }
+/// Fails unless the gateway admits the viewer, and the API server lets them list revocations.
+async fn read_lists(browser: &BrowserRequest) -> Result<Lists, ApiFailure> {
+    let permissions = async {
+        api::read_object(api::list_revocations(browser, CredentialSource::Cookie).await).await?;
+        Ok(api::may_revoke(browser).await)
+    };
+    let may_revoke = timeout(READ_TIMEOUT, permissions)
+        .await
+        .unwrap_or_else(|_| {
+            Err(ApiFailure {
+                status: StatusCode::GATEWAY_TIMEOUT,
+                detail: NO_RESPONSE.into(),
+            })
+        })?;
 
-    let detail = object["message"].as_str().unwrap_or(status.as_str());
-    let cause = match status {
+    Ok(Lists {
+        activity: replicas::cluster_activity(&browser.gateway, browser.cluster(), browser.now())
+            .await,
+        blocks: browser.app.blocks(),
+        may_revoke,
+        now: browser.now(),
+    })
+}
+
+fn explain(ApiFailure { status, detail }: &ApiFailure) -> String {
+    let cause = match *status {
         StatusCode::FORBIDDEN => {
             "this page requires permission to list revocations, and its buttons also require \
              permission to revoke access"
         }
-        _ => "the request to the API server failed",
+        _ => "the active users cannot be listed while the cluster is unavailable",
     };
-    Err(EarlyResponse::new(
-        status,
-        error_title,
-        format!("{cause}. Details: {detail}"),
-    ))
+    format!("{cause}. Details: {detail}")
 }
 
-async fn render_page(
-    browser: &BrowserRequest,
-    mut banners: Vec<Banner>,
-) -> Result<Response, EarlyResponse> {
-    let viewer = browser.require_login()?;
-    require_success(
-        call_revocations_api(browser, CredentialSource::Cookie, None).await,
-        "Access denied",
-    )
-    .await?;
-
-    let activity =
-        replicas::cluster_activity(&browser.gateway, browser.cluster(), browser.now()).await;
-    for cause in &activity.missing {
-        banners.push(Banner::Warning(format!(
-            "An issuer replica did not respond, so its users are not listed: {cause}"
-        )));
-    }
-
-    let filter = browser.field("filter");
-    let page = ActiveUsersPage {
-        cluster: &browser.cluster().name,
-        viewer: &viewer.identity().username,
-        banners,
-        filter: filter.trim(),
-        activity,
+fn missing_replicas(lists: &Lists) -> Vec<String> {
+    let warn = |cause: &String| {
+        format!("An issuer replica did not respond, so its users are not listed: {cause}")
     };
-    Ok(html_page("Active users", &page))
-}
-
-/// Tells the operator whether the user is out.
-fn verdict_banners(
-    spec: &RevocationSpec,
-    verdict: Verdict,
-    accounts: AccountReport,
-) -> Vec<Banner> {
-    let user = spec.target.value();
-    let undo = format!(
-        "To undo this, run: kubectl gatepass unrevoke --user {}",
-        argument(user, "NAME")
-    );
-
-    let mut banners = match verdict {
-        Verdict::Revoked => vec![Banner::Notice(format!("Revoked access for {user}. {undo}"))],
-        Verdict::NotSeen(note) => vec![Banner::Warning(format!(
-            "The user may still have access, because no issuer knows the name {user}. Check its \
-             spelling. {note} The revocation is stored. {undo}"
-        ))],
-        Verdict::ProbablyMissed(others) => {
-            let names: Vec<_> = others.iter().map(Target::value).collect();
-            vec![Banner::Warning(format!(
-                "The user may still have access as {}. Only {user} was revoked. Unless those names \
-                 belong to other users, revoke them too.",
-                names.join(", ")
-            ))]
-        }
-        Verdict::Unconfirmed(why) | Verdict::Refused(why) => return vec![unconfirmed(user, &why)],
-    };
-
-    banners.extend(match accounts {
-        AccountReport::Notes(notes) if notes.is_empty() => None,
-        AccountReport::Notes(notes) => Some(Banner::Notice(notes.join(" "))),
-        AccountReport::Warning(warning) => Some(Banner::Warning(format!("Warning: {warning}."))),
-    });
-    banners
-}
-
-fn unconfirmed(user: &str, why: &str) -> Banner {
-    Banner::Warning(format!("{user} may still have access: {why}"))
+    lists.activity.missing.iter().map(warn).collect()
 }

@@ -19,8 +19,8 @@ use gatepass_enforcement::gateway::CredentialSource;
 use serde::{Deserialize, Serialize};
 
 use super::browser_request::{BrowserRequest, EarlyResponse};
-use super::login::LoginGoal;
-use crate::routes::page::html_page;
+use super::login::{LoginGoal, access_denied, link_to_login, safe_redirect_path, unavailable};
+use crate::routes::page::{Link, html_page};
 use crate::routes::sudo::SudoHandler;
 
 /// A hidden form field, protected by a MAC, which proves that the sudo request was displayed to
@@ -38,6 +38,7 @@ struct ApprovalForm {
 struct ApprovalPage<'a> {
     cluster: &'a str,
     viewer: &'a str,
+    path: &'a str,
     request: &'a SudoRequest,
     next_step: NextStep,
 }
@@ -63,8 +64,19 @@ pub(super) async fn show(
 ) -> Result<Response, EarlyResponse> {
     let credential = browser.require_login()?;
     let mut audit_context = AuditContext::default();
-    let page = render_page(&browser, &credential, id, &mut audit_context).await;
-    page.map_err(|refusal| refuse(&browser, &audit_context, refusal))
+    let page = render_page(&browser, &credential, id.clone(), &mut audit_context).await;
+
+    page.map_err(|refusal| {
+        let is_unknown = matches!(refusal, Refusal::Sudo(Error::NotFound));
+        let (status, message) = audit_refusal(&browser, &audit_context, refusal);
+        if is_unknown {
+            return EarlyResponse::new(status, "Role request not found", message);
+        }
+        if status.is_server_error() {
+            return unavailable(status, message, &request_path(&id));
+        }
+        access_denied(status, message, &request_path(&id))
+    })
 }
 
 async fn render_page(
@@ -111,6 +123,7 @@ async fn render_page(
     let page = ApprovalPage {
         cluster: &cluster.name,
         viewer,
+        path: &request_path(&request.id),
         request: &request,
         next_step,
     };
@@ -121,9 +134,15 @@ async fn render_page(
 /// nonce is bound to the request that the page displayed.
 pub(super) async fn submit(
     mut browser: BrowserRequest,
+    Path(shown_id): Path<String>,
     body: Body,
 ) -> Result<Response, EarlyResponse> {
     browser.read_form(body).await?;
+    // A login would return to the page, and drop the decision without a word.
+    let authentication = browser.authenticate(CredentialSource::Cookie);
+    if authentication.is_err_and(|refusal| refusal.status == StatusCode::UNAUTHORIZED) {
+        return Err(login_expired(&shown_id));
+    }
     let credential = browser.require_login()?;
     let mut audit_context = AuditContext::default();
     let form = browser
@@ -133,16 +152,12 @@ pub(super) async fn submit(
     let Some(ApprovalForm { id, nonce, .. }) =
         form.filter(|form| form.session == credential.session_id())
     else {
-        return Err(EarlyResponse::new(
-            StatusCode::FORBIDDEN,
-            "No changes were made",
-            "this form is not valid for your current login. Open the link to the role request \
-             again",
-        ));
+        let message = "this form is not valid for your current login";
+        return Err(unchanged(StatusCode::FORBIDDEN, message, &shown_id));
     };
 
     let sudo = sudo_handler(&browser, &credential, None, &mut audit_context)
-        .map_err(|refusal| refuse(&browser, &audit_context, refusal))?;
+        .map_err(|refusal| refuse(&browser, &audit_context, refusal, &shown_id))?;
     let result = match browser.field("agree").as_str() {
         // Without a confirming ID token, `approve` records no approval. It returns the parameters
         // for the login that confirms it.
@@ -154,7 +169,7 @@ pub(super) async fn submit(
             .await
             .map(|_| Ok(redirect_to_request(&id))),
     };
-    result.map_err(|refusal| refuse(&browser, &audit_context, refusal))?
+    result.map_err(|refusal| refuse(&browser, &audit_context, refusal, &shown_id))?
 }
 
 /// Completes an approval with the ID token from the login that `submit` started.
@@ -164,10 +179,8 @@ pub(super) async fn confirm(
     token: Claims,
     mut audit_context: AuditContext,
 ) -> Result<Response, EarlyResponse> {
-    // If the cookie expired during the login, return to the approval page, which logs the user in
-    // and shows the form again.
     let Ok(credential) = browser.authenticate(CredentialSource::Cookie) else {
-        return Ok(redirect_to_request(id));
+        return Err(login_expired(id));
     };
     let approval = async {
         sudo_handler(browser, &credential, Some(token), &mut audit_context)?
@@ -176,7 +189,7 @@ pub(super) async fn confirm(
     };
     approval
         .await
-        .map_err(|refusal| refuse(browser, &audit_context, refusal))?;
+        .map_err(|refusal| refuse(browser, &audit_context, refusal, id))?;
     Ok(redirect_to_request(id))
 }
 
@@ -201,27 +214,61 @@ fn sudo_handler<'a>(
     })
 }
 
+/// The page for an approval or a denial that has failed.
 fn refuse(
     browser: &BrowserRequest,
     audit_context: &AuditContext,
     refusal: Refusal,
+    id: &str,
 ) -> EarlyResponse {
+    let (status, message) = audit_refusal(browser, audit_context, refusal);
+    // The API server may have stored the decision before it failed.
+    if status.is_server_error() {
+        return unavailable(status, message, &request_path(id));
+    }
+    unchanged(status, &message, id)
+}
+
+/// Records a refusal, and returns its status and its message for a browser.
+fn audit_refusal(
+    browser: &BrowserRequest,
+    audit_context: &AuditContext,
+    refusal: Refusal,
+) -> (StatusCode, String) {
     let BrowserRequest { app, context, .. } = browser;
     let is_unknown = matches!(refusal, Refusal::Sudo(Error::NotFound));
     let problem = context.refuse(app, Event::SudoRefused, audit_context, refusal);
 
     // The refusal's own advice is for the command line.
     if is_unknown {
-        return EarlyResponse::new(
-            StatusCode::FORBIDDEN,
-            "Role request not found",
-            "this link does not lead to a role request in this cluster. The link may be \
-             incomplete or too old, so ask the requester to send a new one",
-        );
+        let message = "this link does not lead to a role request in this cluster. The link may be \
+            incomplete or too old, so ask the requester to send a new one";
+        return (StatusCode::FORBIDDEN, message.into());
     }
-    problem.into()
+    let message = problem.client_message();
+    (problem.into_response().status(), message)
+}
+
+fn login_expired(id: &str) -> EarlyResponse {
+    let message = "your login has ended, so your decision was not recorded. Return to the request, \
+        and decide again";
+    unchanged(StatusCode::FORBIDDEN, message, id)
+}
+
+fn unchanged(status: StatusCode, message: &str, id: &str) -> EarlyResponse {
+    let path = request_path(id);
+    let login = link_to_login(&path);
+    let back = Link {
+        label: "Return to the request",
+        url: path,
+    };
+    EarlyResponse::with_links(status, "No changes were made", message, [back, login])
 }
 
 fn redirect_to_request(id: &str) -> Response {
-    Redirect::to(&format!("{}{id}", path::APPROVE)).into_response()
+    Redirect::to(&request_path(id)).into_response()
+}
+
+fn request_path(id: &str) -> String {
+    safe_redirect_path(&format!("{}{id}", path::APPROVE)).to_owned()
 }

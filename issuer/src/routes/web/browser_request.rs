@@ -145,6 +145,10 @@ impl EarlyResponse {
         Self(Box::new((status, Extension(notice)).into_response()))
     }
 
+    pub(super) fn is_outage(&self) -> bool {
+        self.0.status().is_server_error()
+    }
+
     pub(super) fn disabled() -> Self {
         Self::new(
             StatusCode::NOT_FOUND,

@@ -2,7 +2,6 @@
 //! endpoints that Headlamp needs, and proxies its Kubernetes API requests.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::Json;
 use axum::extract::Request;
@@ -11,15 +10,13 @@ use axum::http::header::{
 };
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{Html, IntoResponse as _, Redirect, Response};
-use gatepass_core::audit_context::AuditContext;
 use gatepass_core::flows::credential::GatewayCredential;
-use gatepass_enforcement::gateway::{CredentialSource, Rejection, cookie};
+use gatepass_enforcement::gateway::{CredentialSource, Rejection};
 use serde_json::{Value, json};
 
 use super::browser_request::{BrowserRequest, EarlyResponse};
+use super::logout;
 use crate::config::headlamp::{Headlamp, media_type};
-use crate::routes::logout::{self, VerifiedLogout};
-use crate::routes::problem::Problem;
 use crate::routes::replicas;
 
 /// Path prefix of Kubernetes API requests.
@@ -114,38 +111,12 @@ pub(super) async fn current_user(browser: BrowserRequest) -> Result<Json<Value>,
     ))
 }
 
-/// `POST …/set-token`, which Headlamp calls to log out. Logs this browser out, even if its session
-/// cannot be revoked.
+/// `POST …/set-token`, which Headlamp calls to log out.
 pub(super) async fn log_out(browser: BrowserRequest) -> Result<Response, EarlyResponse> {
     require_same_origin_script(&browser)?;
-    let revocation_result = revoke_session(&browser).await;
-    // If the revocation failed, set a cookie that makes the logged-out page report the failure.
-    // Otherwise, delete that cookie.
-    let max_age = revocation_result.is_ok().then_some(Duration::ZERO);
-    let mut response = (RELOAD_HEADER, revocation_result.map(|()| Json(json!({})))).into_response();
-    cookie::set_token(response.headers_mut(), cookie::LOGGED_OUT);
-    cookie::set(response.headers_mut(), cookie::NOT_REVOKED, "1", max_age);
-    Ok(response)
-}
 
-/// Revokes the browser's session, which invalidates any copies of the cookie and closes the
-/// session's shells.
-async fn revoke_session(browser: &BrowserRequest) -> Result<(), Problem> {
-    let BrowserRequest { app, context, .. } = browser;
-    let Some(credential) = browser.last_credential() else {
-        return Ok(());
-    };
-
-    let mut audit_context = AuditContext::default();
-    audit_context.add("username", &credential.identity().username);
-    audit_context.add("session", credential.session_id());
-
-    // Set `loggedInBefore` to now, not to this cookie's login time, so that the revocation also
-    // covers the session's newer cookies.
-    let logout = browser
-        .cluster()
-        .session_logout(credential.session_id().to_owned(), browser.now());
-    logout::complete(app, context, audit_context, VerifiedLogout::Session(logout)).await
+    let (cookies, result) = logout::end_session(&browser).await;
+    Ok((cookies, RELOAD_HEADER, result.map(|()| Json(json!({})))).into_response())
 }
 
 pub(super) async fn proxy_api(

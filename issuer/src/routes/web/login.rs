@@ -208,7 +208,7 @@ pub(super) fn with_next(path: &str, next: &str) -> String {
     )
 }
 
-fn link_to_login(next: &str) -> Link {
+pub(super) fn link_to_login(next: &str) -> Link {
     Link {
         label: "Log in again",
         url: with_next("/v1/login", next),
@@ -223,12 +223,23 @@ fn rejection_page(rejection: &Rejection, next: &str) -> EarlyResponse {
             only your platform team can restore your access";
         return access_revoked(cause, advice, Some(next));
     }
-    EarlyResponse::with_links(
-        rejection.status,
-        "Access denied",
-        cause,
-        [link_to_login(next)],
-    )
+    if rejection.status.is_server_error() {
+        return unavailable(rejection.status, cause, next);
+    }
+    access_denied(rejection.status, cause, next)
+}
+
+/// A new login brings the groups that the user has now, or another account.
+pub(super) fn access_denied(status: StatusCode, cause: impl Display, next: &str) -> EarlyResponse {
+    EarlyResponse::with_links(status, "Access denied", cause, [link_to_login(next)])
+}
+
+pub(super) fn unavailable(status: StatusCode, cause: impl Display, next: &str) -> EarlyResponse {
+    let link = Link {
+        label: "Try again",
+        url: next.into(),
+    };
+    EarlyResponse::with_links(status, "Cluster unavailable", cause, [link])
 }
 
 /// The page for a revoked user. `cause` begins with [`REVOKED_MESSAGE`]. The page offers a login

@@ -18,6 +18,10 @@ async fn start_api_server(issuer: &TestIssuer) -> (String, CreatedSpecs) {
     tokio::spawn(issuer.app.watch_revocations());
     let handler = any(async move |headers: HeaderMap, body: String| {
         let user = headers["impersonate-user"].to_str().unwrap();
+        if body.contains("SelfSubjectAccessReview") {
+            let review = json!({"status": {"allowed": user == "idp:carol"}});
+            return (StatusCode::CREATED, Json(review));
+        }
         let is_allowed = user == "idp:carol" || user.starts_with("idp:auditor") && body.is_empty();
         if !is_allowed {
             return (
@@ -53,24 +57,19 @@ impl<'a> Browser<'a> {
     /// Submits the *Block user* form with `name`. `site` is the value of the `Sec-Fetch-Site`
     /// header.
     async fn block(&mut self, name: &str, site: &str) -> (u16, String) {
-        let request = Request::post("/v1/people")
-            .header("content-type", "application/x-www-form-urlencoded")
-            .header("sec-fetch-site", site)
-            .header("sec-fetch-dest", "document");
         let name: String = url::form_urlencoded::byte_serialize(name.as_bytes()).collect();
         let form = format!("block=yes&typed=yes&user={name}");
-        let response = self.submit(request, form.into()).await;
-        (response.status().as_u16(), read_html(response).await)
+        self.post("/v1/people", form, site).await
     }
 }
 
 fn listed_users(page: &str) -> Vec<&str> {
-    let cells = page.split(r#"<th scope="rowgroup" rowspan="1">"#).skip(1);
+    let cells = page.split(r#"<th scope="rowgroup" rowspan="2">"#).skip(1);
     cells.map(|cell| cell.split('<').next().unwrap()).collect()
 }
 
 #[tokio::test]
-async fn filters_by_user_client_or_address() {
+async fn filters_by_user_group_client_or_address() {
     let issuer = issuer();
     let (url, _) = start_api_server(&issuer).await;
     Browser::visit(&issuer, &url, "Paul").await;
@@ -80,6 +79,7 @@ async fn filters_by_user_client_or_address() {
     for (filter, users, shows_refusal) in [
         ("", &["idp:Paul", "idp:carol"][..], true),
         ("+pAU+", &["idp:Paul"], false),
+        ("onCall", &["idp:Paul", "idp:carol"], false),
         ("browser", &["idp:Paul", "idp:carol"], false),
         ("192.0.2.", &["idp:Paul", "idp:carol"], false),
         ("203.0.113.7", &[], true),
@@ -161,7 +161,10 @@ async fn blocks_user_who_is_not_listed() {
     let mut carol = Browser::visit(&issuer, &url, "carol").await;
     let (status, page) = carol.block(" idp:alice ", "same-origin").await;
     assert_eq!(status, 200);
-    assert!(page.contains("unrevoke --user idp:alice") && !page.contains("notice warning"));
+    assert!(
+        page.contains("<pre>kubectl gatepass unrevoke user-1</pre>")
+            && !page.contains("notice warning")
+    );
     assert!(
         page.contains("Also blocked under any other name: UID "),
         "{page}"
@@ -200,7 +203,7 @@ async fn other_spelling_is_not_reported_as_success() {
     let mut carol = Browser::visit(&issuer, &url, "carol").await;
     let (_, page) = carol.block("alice", "same-origin").await;
     assert!(
-        page.contains("may still have access as idp:alice") && !page.contains("Revoked access"),
+        page.contains("may still have access as idp:alice") && !page.contains("is in effect"),
         "{page}"
     );
 }
@@ -279,4 +282,46 @@ async fn refuses_typed_name_with_invisible_character() {
 
     let (status, page) = carol.block("idp:lena\u{200b}", "same-origin").await;
     assert!(status == 400 && page.contains("U+200B"), "{page}");
+}
+
+#[tokio::test]
+async fn result_is_shown_only_to_the_session_that_created_it() {
+    let issuer = issuer();
+    let (url, _) = start_api_server(&issuer).await;
+    let mut auditor = Browser::visit(&issuer, &url, "auditor").await;
+    let mut carol = Browser::visit(&issuer, &url, "carol").await;
+    carol.block("idp:auditors-friend", "same-origin").await;
+    let link = carol.location.clone();
+    let (without_tag, _) = link.rsplit_once('.').unwrap();
+    let forged = format!("{without_tag}.{}", "a".repeat(26));
+
+    assert!(carol.open(&link).await.contains("To undo it"));
+    assert!(!carol.open(&forged).await.contains("To undo it"));
+    assert!(!auditor.open(&link).await.contains("To undo it"));
+}
+
+#[tokio::test]
+async fn result_is_shown_without_the_list_during_an_outage() {
+    let issuer = issuer();
+    let (url, _) = start_api_server(&issuer).await;
+    Browser::visit(&issuer, &url, "paul").await;
+    let mut carol = Browser::visit(&issuer, &url, "carol").await;
+    carol.block("idp:alice", "same-origin").await;
+    let link = carol.location.clone();
+
+    issuer.api_server.set_cut_off(true);
+    carol.api_server = Browser::new(&issuer).api_server;
+    // After a minute, the gateway itself refuses every request.
+    for seconds in [0, 60] {
+        issuer.set_clock_offset(seconds);
+
+        let page = carol.open(&link).await;
+        for expected in ["may still have access", "unrevoke user-1", "unavailable"] {
+            assert!(page.contains(expected), "{page}");
+        }
+        assert!(!page.contains("idp:paul"), "{page}");
+
+        let page = carol.open("/v1/people").await;
+        assert!(page.contains("<h1>Cluster unavailable"), "{page}");
+    }
 }

@@ -233,9 +233,7 @@ pub(super) async fn show_result(
         // Omit the provider's message: it came from the browser's request, and the page must not
         // reflect any part of that request.
         Err(Error::Oidc(error)) if matches!(error.kind, ErrorKind::Refused | ErrorKind::Scopes) => {
-            page::not_logged_in(
-                "The identity provider refused the login. See your terminal for the reason.",
-            )
+            page::refused(error.code())
         }
         Err(error) => page::not_logged_in(&error.to_string()),
     };

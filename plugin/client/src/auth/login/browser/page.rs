@@ -24,6 +24,48 @@ pub(super) fn not_logged_in(reason: &str) -> String {
     )
 }
 
+/// The page after an OAuth error (RFC 6749 sections 4.1.2.1 and 5.2, and OpenID Connect Core section
+/// 3.1.2.6). The user of an editor has no terminal, so each standard code has its own sentence. The
+/// code may come from the browser's request, so it is never shown.
+pub(super) fn refused(code: &str) -> String {
+    not_logged_in(match code {
+        "access_denied" => {
+            "The login was canceled, or your account may not use this application. To try again, \
+             repeat your command."
+        }
+        "login_required" | "interaction_required" | "account_selection_required" => {
+            "The identity provider needs you to sign in first. Sign in there, and then repeat your \
+             command."
+        }
+        "consent_required" => {
+            "The identity provider needs consent for this application. Ask your platform team to \
+             grant it."
+        }
+        "server_error" | "temporarily_unavailable" => {
+            "The identity provider has a problem. Try again later."
+        }
+        "invalid_grant" => {
+            "The login has expired or was already used. To try again, repeat your command."
+        }
+        "invalid_scope" => {
+            "The identity provider refused the scopes that this cluster requires. Tell your \
+             platform team."
+        }
+        "invalid_client" | "unauthorized_client" => {
+            "The identity provider does not accept this cluster's OIDC client. Tell your platform \
+             team."
+        }
+        "invalid_request" | "unsupported_response_type" | "unsupported_grant_type" => {
+            "The identity provider does not accept this kind of login request. Tell your platform \
+             team."
+        }
+        _ => {
+            "The identity provider refused the login. To see why, run `kubectl gatepass login` in \
+             a terminal."
+        }
+    })
+}
+
 /// Builds the HTML document; `icon` is SVG. Callers must escape `body` and include nothing from the
 /// browser's request.
 fn html(icon: &str, title: &str, body: &str) -> String {
@@ -50,5 +92,12 @@ mod tests {
                 && html.contains("&lt;script&gt;")
                 && !html.contains('\u{202e}')
         );
+    }
+
+    #[test]
+    fn explains_a_standard_error_and_reflects_no_other() {
+        assert!(refused("access_denied").contains("The login was canceled"));
+        assert!(refused("temporarily_unavailable").contains("Try again later"));
+        assert!(!refused("call 555-0100").contains("555"));
     }
 }
