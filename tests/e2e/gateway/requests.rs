@@ -145,7 +145,9 @@ fn closed_watch_says_why_and_an_informer_resumes() {
     );
     until("both watches are closed", || count("gateway.passed") >= 2);
 
+    // Only a new login works after a block.
     admin("delete revocation closed-watch");
+    until("Wanda can log in again", || wanda.gatepass(&["login"]).ok);
     admin(r#"patch configmap closed-watch --patch={"data":{"done":"yes"}}"#);
     informer.finish(&wanda).expect_ok();
 }

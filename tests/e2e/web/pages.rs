@@ -149,8 +149,12 @@ fn lists_blocks_and_many_groups_and_filters_them() {
         let spec = json!({"target": {"user": name}, "blockIssuance": true, "reason": "has left"});
         revocation(&name, &spec)
     });
-    let list = json!({"apiVersion": "v1", "kind": "List", "items": Vec::from_iter(blocks)});
-    world.cluster.apply(&list);
+    world.cluster.apply(&json!({
+        "apiVersion": "v1",
+        "kind": "List",
+        "metadata": {"name": "leavers"},
+        "items": Vec::from_iter(blocks),
+    }));
     let groups = Vec::from_iter((0..200).map(|number| format!("engineering-team-{number}")));
     let jose = json!({"groups": groups, "username": "José"});
     world.idp.set_user("jose", &jose);
