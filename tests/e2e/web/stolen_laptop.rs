@@ -67,6 +67,7 @@ fn stolen_laptop_stays_out_however_a_block_starts_and_ends() {
     let mut world = start_with_own_cluster("stolen");
     let page = log_in(&world, "carol", "carol", "pages-security");
     let carol = laptop(&world, "own", "carol");
+    carol.whoami();
     let mut stolen_laptops = Vec::new();
 
     for (user, start, end) in HISTORIES {
