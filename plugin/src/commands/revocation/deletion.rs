@@ -69,7 +69,11 @@ async fn find(
     command: &UnrevokeArgs,
 ) -> Result<Vec<Value>, RevocationError> {
     if !command.names.is_empty() {
-        return kubectl.get(&with_companions(&command.names)).await;
+        // A script named kubectl could return more than it was asked for.
+        let names = with_companions(&command.names);
+        let mut objects = kubectl.get(&names).await?;
+        objects.retain(|object| names.iter().any(|name| name == name_of(object)));
+        return Ok(objects);
     }
 
     let targets = targets(&command.target)?;
