@@ -16,8 +16,9 @@ use gatepass_enforcement::clock::Clock;
 use gatepass_enforcement::gateway::{Observation, Services};
 use gatepass_enforcement::kubernetes::clients::Clients;
 use gatepass_enforcement::metrics::Metrics;
-use gatepass_enforcement::revocations::{RevocationRecorder, View, Writer};
+use gatepass_enforcement::revocations::{Block, RevocationRecorder, View, Writer};
 
+use crate::accounts::Accounts;
 use crate::config::active::SharedConfig;
 use crate::detached::DetachedTasks;
 use crate::kubernetes::claim::Claims;
@@ -64,7 +65,15 @@ impl App {
         let (notifier, outbox) = Notifier::new(Arc::clone(&config), Arc::clone(&metrics));
         let revocations = cache.as_reader();
         let view = Arc::new(View::new(clients, cache, Arc::clone(&clock)));
-        let statuses = StatusReporter::new(clients, Arc::clone(&revocations), Arc::clone(&clock));
+        let active = Arc::clone(&config);
+        let providers = move || active.load().cluster.providers().map(Into::into).collect();
+        let accounts = Arc::new(Accounts::new(providers, Arc::clone(&clock)));
+        let statuses = StatusReporter::new(
+            clients,
+            Arc::clone(&revocations),
+            accounts,
+            Arc::clone(&clock),
+        );
         let active = Arc::clone(&config);
         statuses.check_prefixes(Box::new(move || Arc::clone(&active.load().cluster)));
         let recorder = view.record_changes(audit.clone(), config.load().cluster.id.clone());
@@ -90,9 +99,23 @@ impl App {
         (app, outbox)
     }
 
-    /// Keeps the revocation cache up to date, and writes statuses. Returns only if a task panics.
+    /// Keeps the revocation cache up to date, writes statuses, and replaces the blocks that end.
+    /// Returns only if a task panics.
     pub(crate) fn watch_revocations(&self) -> impl Future<Output = ()> + use<> {
-        Arc::clone(&self.statuses).run(Arc::clone(&self.view))
+        let watch = Arc::clone(&self.statuses).run(Arc::clone(&self.view));
+        let writer = Writer::new(Arc::clone(&self.view));
+        async move {
+            tokio::select! {
+                biased;
+                () = watch => {}
+                () = writer.store_replacements_forever() => {}
+            }
+        }
+    }
+
+    /// The blocks that refuse logins now.
+    pub(crate) fn blocks(&self) -> Vec<Block> {
+        self.view.blocks()
     }
 
     /// Returns the services for a gateway.

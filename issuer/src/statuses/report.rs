@@ -6,7 +6,7 @@ mod probing;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use gatepass_api::revocation::CHECKED;
@@ -15,6 +15,7 @@ use gatepass_api::revocation::verdict::{CONFIRMATION_TIMEOUT, SETTLE_TIME};
 use gatepass_core::cluster::Cluster;
 use gatepass_core::flows::credential::{GatewayCredential, Origin};
 use gatepass_core::policy::revocation::RevocationCache;
+use gatepass_core::timestamp::Timestamp;
 use gatepass_enforcement::clock::Clock;
 use gatepass_enforcement::kubernetes::clients::Clients;
 use gatepass_enforcement::kubernetes::failure::error_message;
@@ -29,12 +30,14 @@ use tokio::sync::{Notify, mpsc};
 use tokio::task::{JoinSet, yield_now};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::lookalikes::Candidates;
-use super::seen::{Seen, Sighting};
 use super::status::{ReplicaView, StatusUpdate};
 use super::superseded::SupersededVersions;
+use crate::accounts::lookalikes::Candidates;
+use crate::accounts::{Accounts, Sighting};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The age until which an operator may be waiting for a revocation's status.
+const MAX_URGENT_AGE: Duration = Duration::from_mins(1);
 
 /// Revocations that wait for a probe or for their delay, each with a time.
 type Queue = mpsc::Sender<(Instant, RevocationObject)>;
@@ -47,9 +50,7 @@ pub struct StatusReporter {
     revocations: Arc<RevocationCache>,
     clock: Clock,
     probes: Probes,
-    seen: Mutex<Seen>,
-    /// Asks for an early sync of the account record.
-    sync_accounts: Notify,
+    accounts: Arc<Accounts>,
     cluster: OnceLock<ActiveCluster>,
     is_enforcing: AtomicBool,
     is_direct: AtomicBool,
@@ -61,14 +62,18 @@ pub struct StatusReporter {
 }
 
 impl StatusReporter {
-    pub(crate) fn new(clients: &Clients, revocations: Arc<RevocationCache>, clock: Clock) -> Self {
+    pub(crate) fn new(
+        clients: &Clients,
+        revocations: Arc<RevocationCache>,
+        accounts: Arc<Accounts>,
+        clock: Clock,
+    ) -> Self {
         Self {
             clients: clients.clone(),
             revocations,
             probes: Probes::default(),
-            seen: Mutex::new(Seen::new(clock())),
+            accounts,
             clock,
-            sync_accounts: Notify::new(),
             cluster: OnceLock::new(),
             is_enforcing: AtomicBool::new(false),
             is_direct: AtomicBool::new(false),
@@ -88,22 +93,22 @@ impl StatusReporter {
     /// panics.
     pub async fn run(self: Arc<Self>, view: Arc<View>) {
         let reporter = Arc::clone(&self);
-        let (queue, receiver) =
-            StatusQueue::new(move |revocation| reporter.may_need_status(revocation));
+        let clock = Arc::clone(&self.clock);
+        let queue = Arc::new(StatusQueue::new(
+            move |revocation| reporter.may_need_status(revocation),
+            move |revocation| is_urgent(revocation, clock()),
+        ));
 
         // A status can compute for a long time, which must not delay the watch.
         let mut tasks = JoinSet::new();
-        tasks.spawn(async move { self.write_statuses(receiver).await });
+        let own_queue = Arc::clone(&queue);
+        tasks.spawn(async move { self.write_statuses(&own_queue).await });
 
         tokio::select! {
             biased;
             () = view.run(queue) => {}
             _ = tasks.join_next() => {}
         }
-    }
-
-    fn seen(&self) -> MutexGuard<'_, Seen> {
-        lock(&self.seen)
     }
 
     /// Records that revocations are enforced, either through the authorization webhook or by the
@@ -120,17 +125,7 @@ impl StatusReporter {
 
     /// Remembers a user. If their username is blocked, the block is extended to their account.
     fn record_user(&self, sighting: &Sighting<'_>, cluster: &Cluster) {
-        let is_new = {
-            let mut seen = self.seen();
-            seen.providers = cluster.providers().map(str::to_owned).collect();
-            let is_new = seen.add(sighting, cluster.prefixes());
-            if std::mem::take(&mut seen.has_unsaved_name) {
-                self.sync_accounts.notify_one();
-            }
-            is_new
-        };
-
-        if is_new {
+        if self.accounts.add(sighting, cluster.prefixes()) {
             self.mark_outdated(self.blocks_of(sighting.username));
         }
     }
@@ -159,14 +154,14 @@ impl StatusReporter {
         sighting: &Sighting<'_>,
         cluster: &Cluster,
     ) {
-        self.seen().add_id(credential_id);
+        self.accounts.add_id(credential_id);
         self.record_user(sighting, cluster);
     }
 
     /// Remembers a credential that was presented to the gateway, and its user. Another replica may
     /// have issued it, or this one before a restart.
     pub(crate) fn record_credential(&self, credential: &GatewayCredential, cluster: &Cluster) {
-        let is_new = self.seen().add_id(credential.credential_id());
+        let is_new = self.accounts.add_id(credential.credential_id());
         let login = match credential.origin() {
             Origin::Login(login) => login,
             // Revoking a name has no effect on break-glass.
@@ -195,14 +190,17 @@ impl StatusReporter {
             .inspect(|view| view.blocks_of(username, now).map(str::to_owned).collect())
     }
 
+    /// Reads a revocation's status; `None` if the object does not exist.
+    pub(crate) async fn status(&self, name: &str) -> Result<Option<Status>, String> {
+        let object = get_if_exists(&self.clients.slow.api, name).await;
+        let object = object.map_err(|error| error_message(&error))?;
+        Ok(object.map(|object| RevocationObject::new(object).status))
+    }
+
     /// Waits until the replicas have written a new revocation's status, and returns it. The status
     /// is empty if none wrote it in time.
     pub(crate) async fn settled_status(&self, name: &str) -> Result<Status, String> {
-        let read = async || {
-            let object = self.clients.slow.api.get(name).await;
-            let object = object.map_err(|error| error_message(&error))?;
-            Ok::<_, String>(RevocationObject::new(object).status)
-        };
+        let read = async || self.status(name).await.map(Option::unwrap_or_default);
 
         let deadline = Instant::now() + CONFIRMATION_TIMEOUT;
         while read().await?.condition(ACCEPTED).is_none() && Instant::now() < deadline {
@@ -228,19 +226,21 @@ impl StatusReporter {
         }
 
         // The blocks of earlier leavers would otherwise fill the queue after each list.
-        self.seen()
+        self.accounts
+            .seen()
             .contains_recent(&revocation.spec().target, (self.clock)())
     }
 
     /// Updates the status of each queued revocation, and of each that is marked as outdated.
-    async fn write_statuses(&self, mut queue: mpsc::Receiver<(Instant, RevocationObject)>) {
+    async fn write_statuses(&self, queue: &StatusQueue) {
         // Delayed updates have their own queue, so that they do not hold up an update that a client
         // is waiting for.
         let (delayed_sender, mut delayed) = mpsc::channel(STATUS_QUEUE_SIZE);
         let (probe_sender, awaiting_probe) = mpsc::channel(STATUS_QUEUE_SIZE);
 
-        let write_prompt = async {
-            while let Some((read_at, object)) = queue.recv().await {
+        let write_urgent = async {
+            loop {
+                let (read_at, object) = queue.next_urgent().await;
                 self.sync_accounts_for(&object);
                 if self.probes.are_needed_for(&object) {
                     let _full = probe_sender.try_send((read_at, object));
@@ -257,11 +257,37 @@ impl StatusReporter {
         };
 
         tokio::join!(
-            write_prompt,
+            write_urgent,
             write_delayed,
             self.probe_forever(awaiting_probe, &delayed_sender),
-            self.write_outdated(&probe_sender)
+            self.write_outdated(queue),
+            self.write_backlog(queue),
         );
+    }
+
+    /// Writes one status at a time, beside the urgent ones.
+    async fn write_backlog(&self, queue: &StatusQueue) {
+        loop {
+            let backlog = queue.take_backlog().await;
+            for (_, object) in &backlog {
+                self.sync_accounts_for(object);
+            }
+            self.probe_for(&backlog).await;
+
+            for (read_at, object) in backlog {
+                let Some(update) = self.status_update(&object).await else {
+                    continue;
+                };
+
+                let due_at = read_at + update.delay;
+                if due_at <= Instant::now() {
+                    self.patch_status(&object, update.patch).await;
+                } else {
+                    sleep_until(due_at).await;
+                    self.write_status(&object).await;
+                }
+            }
+        }
     }
 
     async fn write_or_delay(&self, read_at: Instant, object: RevocationObject, delayed: &Queue) {
@@ -274,7 +300,7 @@ impl StatusReporter {
         }
     }
 
-    async fn write_outdated(&self, awaiting_probe: &Queue) {
+    async fn write_outdated(&self, queue: &StatusQueue) {
         loop {
             self.has_outdated.notified().await;
             let names = std::mem::take(&mut *lock(&self.outdated));
@@ -282,9 +308,7 @@ impl StatusReporter {
             for name in names {
                 let response = get_if_exists(&self.clients.slow.api, &name).await;
                 match response.map(|object| object.map(RevocationObject::new)) {
-                    Ok(Some(object)) if self.probes.are_needed_for(&object) => {
-                        let _full = awaiting_probe.try_send((Instant::now(), object));
-                    }
+                    Ok(Some(object)) if self.probes.are_needed_for(&object) => queue.push(object),
                     Ok(Some(object)) => self.write_status(&object).await,
                     Ok(None) => {}
                     Err(error) => self.log_status_error(&error),
@@ -298,7 +322,7 @@ impl StatusReporter {
         // need the lock, nor the watch if the runtime has one thread.
         yield_now().await;
         let target = object.target();
-        let candidates = target.map(|target| self.seen().candidates(target));
+        let candidates = target.map(|target| self.accounts.seen().candidates(target));
         let lookalikes = candidates.map(Candidates::compare).unwrap_or_default();
 
         let prefixed_names = (self.cluster.get().zip(target))
@@ -307,7 +331,7 @@ impl StatusReporter {
         let replica = ReplicaView {
             prefixed_names: prefixed_names.unwrap_or_default(),
             lookalikes: &lookalikes,
-            seen: &self.seen(),
+            seen: &self.accounts.seen(),
             is_enforcing: self.is_enforcing.load(Ordering::Relaxed),
             is_direct: self.is_direct.load(Ordering::Relaxed),
             probe: self.probes.latest(),
@@ -369,4 +393,12 @@ impl StatusReporter {
             );
         }
     }
+}
+
+/// `revoke` and the web page leave `loggedInBefore` unset. A restore, a logout and the replacement
+/// of a block set it.
+fn is_urgent(object: &RevocationObject, now: Timestamp) -> bool {
+    let is_new = now.since(object.created_at.unwrap_or(now)) <= MAX_URGENT_AGE;
+    let revocation = object.validate();
+    is_new && revocation.is_ok_and(|it| it.spec().logged_in_before.is_none())
 }

@@ -1,17 +1,21 @@
 //! Once `revoke --block` succeeds, the user is out until the block is lifted, and then only new
 //! logins work.
 
+use std::process::Command;
+
 use harness::client::machine::{CommandOutput, Machine, kubeconfig};
 use harness::operator::Operator;
 use harness::system::clock::Clock;
+use harness::system::panics::CheckedOutput as _;
 use harness::system::paths::binary;
-use harness::system::process::until;
+use harness::system::process::{combined_output, until};
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;
 use serde_json::json;
 
 use super::names::{machine_as, rename};
 use crate::assertions::assert_contains;
+use crate::deploy::manual::block_with;
 use crate::fleet::allow_revoking;
 
 static DIRS: TestDirs = TestDirs::new("blocks");
@@ -103,6 +107,28 @@ fn printed_command_undoes_a_mistaken_block() {
 }
 
 #[test]
+fn unrevoke_names_a_repeated_block_that_remains() {
+    let world = World::behind_gateway_with(&DIRS, "repeated", &[]);
+    let olga = revoker(&world);
+    let block = json!({"target": {"group": "team"}, "blockIssuance": true});
+
+    for selection in ["--context=here", "--all-contexts"] {
+        world.cluster.revoke("first", &block);
+        world.cluster.revoke("second", &block);
+
+        let run = olga
+            .gatepass(&["unrevoke", "second", selection])
+            .expect_ok();
+        let text = run.stdout + &run.stderr;
+        assert_contains(&text, "remaining blocks: kubectl gatepass unrevoke first");
+        assert!(!text.contains("is lifted"), "{text}");
+
+        let run = olga.gatepass(&["unrevoke", "first", selection]).expect_ok();
+        assert_contains(&(run.stdout + &run.stderr), "The block is lifted");
+    }
+}
+
+#[test]
 fn lifting_a_block_uses_the_clock_of_the_api_server() {
     let world = World::behind_gateway_with(&DIRS, "clock", &[]);
     rename(&world, "ann", "ann");
@@ -120,6 +146,44 @@ fn lifting_a_block_uses_the_clock_of_the_api_server() {
 
     laptop(&world, "new", "ann");
     assert!(!gets_in(&stolen));
+}
+
+#[test]
+#[ignore = "node: needs jq"]
+fn manual_removes_old_blocks_and_only_their_replacements() {
+    let world = World::behind_gateway_with(&DIRS, "old-blocks", &[]);
+    let names = || world.cluster.admin_ok(&["get", "revocations", "-o=name"]);
+    let count_replacements = || names().matches("lifted-by-issuer-").count();
+    rename(&world, "ann", "ann");
+    laptop(&world, "ann", "ann");
+    for user in ["ann", "bob", "cy"] {
+        let block = json!({"target": {"user": user}, "blockIssuance": true});
+        world.cluster.revoke(user, &block);
+        let wait = ["wait", "--for=condition=Accepted", "revocation", user];
+        world.cluster.admin_ok(&wait);
+    }
+
+    let admin = world.machine("admin");
+    let run_block_with = |text| {
+        let mut shell = admin.command("bash");
+        shell
+            .args(["-ec", &block_with("docs/revocation.md", text)])
+            .current_dir(&world.dir)
+            .env("KUBECONFIG", world.cluster.admin_kubeconfig());
+        admin.run(&mut shell).expect_ok();
+    };
+    std::fs::write(world.dir.join("leavers.txt"), "ann\n").expect("the directory is writable");
+
+    run_block_with("leavers.txt");
+    world.cluster.admin_ok(&["delete", "revocation", "bob"]);
+    until("both names and Ann's account are replaced", || {
+        count_replacements() == 3
+    });
+    run_block_with("xargs");
+
+    let users = "--output=jsonpath={.items[*].spec.target.*}";
+    let users = world.cluster.admin_ok(&["get", "revocations", users]);
+    assert_eq!(users, "cy bob");
 }
 
 #[test]
@@ -198,6 +262,13 @@ fn block_finds_the_account_of_an_idle_user_after_a_restart() {
 #[test]
 fn issuer_without_permission_for_the_accounts_serves_and_warns() {
     let mut world = World::behind_gateway_with(&DIRS, "forbidden", &[]);
+    let config = world.issuer.dir().join("issuer.yaml");
+    let check_warns = || {
+        let mut check = Command::new(binary("gatepass-issuer"));
+        check.args(["check", "--online", "--config"]).arg(&config);
+        combined_output(&check.checked_output()).contains("WARNING  accounts: ")
+    };
+    assert!(!check_warns());
     world.issuer.shut_down();
     world
         .cluster
@@ -209,6 +280,7 @@ fn issuer_without_permission_for_the_accounts_serves_and_warns() {
     until("the issuer warns", || {
         world.issuer.log().contains("which account has which name")
     });
+    assert!(check_warns());
 }
 
 #[test]

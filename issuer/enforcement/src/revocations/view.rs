@@ -13,6 +13,7 @@ use tokio::task::JoinSet;
 #[cfg(test)]
 pub(super) use watch::LARGE_LIST;
 
+use super::blocks::Block;
 use super::change_log::RevocationRecorder;
 use super::failure::remedy;
 use super::mirror::Mirror;
@@ -28,7 +29,7 @@ pub struct View {
     pub(super) revocations: Arc<RevocationCache>,
     pub(super) mirror: Mirror,
     slow_checks: SlowChecks,
-    clock: Clock,
+    pub(super) clock: Clock,
 }
 
 impl View {
@@ -43,10 +44,10 @@ impl View {
     }
 
     /// Follows the revocations, and deletes expired ones. Returns only if one of its tasks panics.
-    pub async fn run(self: Arc<Self>, status_queue: StatusQueue) {
+    pub async fn run(self: Arc<Self>, status_queue: Arc<StatusQueue>) {
         // A list can compute for a long time, which must not delay the watch.
         let mut tasks = JoinSet::new();
-        let (view, queue) = (Arc::clone(&self), status_queue.clone());
+        let (view, queue) = (Arc::clone(&self), Arc::clone(&status_queue));
         tasks.spawn(async move { view.run_slow_checks(&queue).await });
 
         tokio::select! {
@@ -60,6 +61,11 @@ impl View {
     /// Records each change of the revocations in the audit log, for as long as the result exists.
     pub fn record_changes(&self, audit: AuditLog, cluster_id: String) -> Arc<RevocationRecorder> {
         self.mirror.change_log.start(audit, cluster_id)
+    }
+
+    /// The blocks that refuse logins now.
+    pub fn blocks(&self) -> Vec<Block> {
+        self.mirror.blocks()
     }
 
     /// Checks that the issuer can list revocations. The error includes a remedy.
