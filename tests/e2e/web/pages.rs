@@ -257,6 +257,9 @@ fn approver_learns_what_became_of_a_decision() {
     ben.check_accessibility("lapsed");
 
     ben.press("Return to the request").wait_for_text("INC-42");
+
+    // The requester has added the field of the other button to the link.
+    ben.open(&format!("{link}?agree=yes"));
     let text = ben.press("Deny").wait_for_text("Denied by");
     assert!(!text.contains("no one yet"), "{text}");
     ben.check_accessibility("denied");

@@ -49,6 +49,8 @@ pub enum SpecError {
 pub struct ValidRevocation<'a> {
     spec: &'a RevocationSpec,
     logged_in_before: Timestamp,
+    /// The object's creation, or its `loggedInBefore` if that is earlier, as after a restore.
+    began_at: Timestamp,
     expires_at: Option<Timestamp>,
     accounts: &'a [Account],
 }
@@ -81,11 +83,14 @@ impl<'a> ValidRevocation<'a> {
             _ => None,
         };
 
+        let logged_in_before = logged_in_before
+            .or(created)
+            .ok_or(SpecError::NoLoggedInBefore)?;
+
         Ok(Self {
             spec,
-            logged_in_before: logged_in_before
-                .or(created)
-                .ok_or(SpecError::NoLoggedInBefore)?,
+            logged_in_before,
+            began_at: logged_in_before.min(created.unwrap_or(Timestamp::MAX)),
             expires_at: expires_at.or(session_end),
             accounts: &[],
         })
@@ -132,7 +137,7 @@ impl<'a> ValidRevocation<'a> {
     /// `None` unless this is a block that expires after it begins.
     fn block_end(&self) -> Option<Timestamp> {
         self.expires_at
-            .filter(|end| self.spec.block_issuance && *end > self.logged_in_before)
+            .filter(|end| self.spec.block_issuance && *end > self.began_at)
     }
 
     /// When the revocation denies nothing any longer.

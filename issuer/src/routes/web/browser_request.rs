@@ -6,8 +6,8 @@ use std::sync::Arc;
 use axum::Extension;
 use axum::body::Body;
 use axum::extract::{FromRequestParts, Request};
-use axum::http::StatusCode;
 use axum::http::request::Parts;
+use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use gatepass_core::cluster::{BrowserAuth, Cluster};
 use gatepass_core::flows::credential::{CredentialError, GatewayCredential};
@@ -70,12 +70,16 @@ impl BrowserRequest {
             .unwrap_or_default()
     }
 
-    /// Returns a form field, falling back to the query string and then to an empty string.
+    /// Returns a form field, or an empty string. A POST's fields come only from its body, because a
+    /// form is posted to the page's own URL, whose query a link may have chosen.
     pub(super) fn field(&self, name: &str) -> String {
-        let query = self.context.head.uri.query().unwrap_or_default().as_bytes();
-        let mut fields =
-            form_urlencoded::parse(&self.context.body).chain(form_urlencoded::parse(query));
-        fields
+        let head = &self.context.head;
+        let form = match head.method {
+            Method::POST => &self.context.body[..],
+            _ => head.uri.query().unwrap_or_default().as_bytes(),
+        };
+
+        form_urlencoded::parse(form)
             .find(|(key, _)| key == name)
             .map(|(_, value)| value.into_owned())
             .unwrap_or_default()

@@ -76,10 +76,10 @@ pub(super) fn describe(undo: &CommandLine, lift_others: Option<&CommandLine>) ->
              New logins work unless another block applies.\n  \
              If the block was a mistake, let the earlier logins in too: {undo}"
         ),
+        // The replacements may also stand in for a remaining block that is deleted soon.
         Some(lift_others) => format!(
             "The block is deleted, but its target is still blocked.\n  \
-             To lift the remaining blocks: {lift_others}\n  \
-             If the block was a mistake, also delete its replacements: {undo}"
+             To lift the remaining blocks: {lift_others}"
         ),
     }
 }

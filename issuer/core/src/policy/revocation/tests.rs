@@ -484,6 +484,21 @@ fn strictness_needs_block_duration_and_cutoff() {
 }
 
 #[test]
+fn block_outlasts_its_expiry_even_if_that_is_its_login_time() {
+    let end = NOW.add_seconds(3600);
+    let block = RevocationSpec {
+        block_issuance: true,
+        logged_in_before: Some(end.to_rfc3339()),
+        expires_at: Some(end.to_rfc3339()),
+        ..spec(Target::User("alice".into()))
+    };
+
+    let block = ValidRevocation::new(&block, Some(NOW)).unwrap();
+
+    assert!(block.is_expired(end) && !block.is_obsolete(end.add_seconds(1)));
+}
+
+#[test]
 fn expired_block_denies_only_the_logins_from_before_its_end() {
     let end = NOW.add_seconds(3600);
     let spec = serde_json::json!({
