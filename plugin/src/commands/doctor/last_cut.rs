@@ -182,7 +182,7 @@ mod tests {
         let now = from_rfc3339("2027-01-01T09:20:00Z").unwrap();
         let first = test_session("alice", now, "first");
         let mut second = test_session("alice", now, "second");
-        second.replaced = first.clone().into_replaced(Vec::new());
+        second.replaced = first.clone().into_replaced(Vec::new(), false);
         let chosen = |trusted: &TrustedIssuer| {
             session_to_ask_with(&second, "default", trusted, now).map(Session::fingerprint)
         };
