@@ -460,6 +460,9 @@ let connections = 0;
 const count = (event) => {
   counts[event] = (counts[event] ?? 0) + 1;
 };
+// The Gatepass issuer probes the token endpoint at moments that a test does not control, so the counters
+// leave those requests out. The provider must read the body itself, and no grant is as short as a probe.
+const isProbe = (req) => req.method === 'POST' && req.headers['content-length'] === String('gatepass=probe'.length);
 const sleep = (ms) =>
   new Promise((r) => {
     setTimeout(r, ms);
@@ -473,15 +476,15 @@ const server = https.createServer(
       req.originalUrl = req.url;
       if (req.url.startsWith(`${pathPrefix}/`)) req.url = req.url.slice(pathPrefix.length);
       const url = new URL(req.url, issuer);
-      count(url.pathname.replace(/^(\/interaction|\/auth)\/.*/, '$1'));
+      if (!isProbe(req)) count(url.pathname.replace(/^(\/interaction|\/auth)\/.*/, '$1'));
       if (req.headers['user-agent']?.startsWith('kubectl-gatepass/')) count(`plugin ${url.pathname}`);
       const query = Object.fromEntries(url.searchParams);
       if (query.access_type === 'offline' && query.prompt === 'consent') offlineNonces.add(query.nonce);
       const latency = settings.latencyMs[url.pathname] ?? settings.latencyMs['*'];
       if (latency) await sleep(latency);
       let failure = settings.fail[url.pathname] ?? settings.fail['*'];
-      if (failure && settings.failTimes[url.pathname] !== undefined && settings.failTimes[url.pathname]-- <= 0)
-        failure = undefined;
+      const hasLimit = settings.failTimes[url.pathname] !== undefined;
+      if (failure && hasLimit && (isProbe(req) || settings.failTimes[url.pathname]-- <= 0)) failure = undefined;
       if (failure === 'reset') return void (req.socket._parent ?? req.socket).resetAndDestroy(); // the TCP socket under the TLS one
       if (failure === 'hang') return;
       if (failure) {
