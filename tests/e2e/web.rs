@@ -163,7 +163,7 @@ fn expired_cookie_reloads_page_unless_shell_is_open() {
     until("the issuer has resynced after the clock change", || {
         list_tab
             .open(&fixture.url("/v1/people"))
-            .wait_for_text("Access denied")
+            .wait_for_text("Gatepass")
             .contains("permission to revoke")
     });
     fixture
