@@ -46,7 +46,8 @@ pub fn renew_streams(target: &TargetOptions, job: &Job, system: &System<'_>) -> 
     let route = route.as_ref();
     let context = AuthContext { route, ..context }.pinned()?;
 
-    let Some(claim) = Registry::new(&store, context.credential_entry()).claim(job.key) else {
+    let key = job.key(&context, &env, caller.as_ref());
+    let Some(claim) = Registry::new(&store, context.credential_entry()).claim(key) else {
         return Ok(());
     };
 
@@ -65,7 +66,7 @@ pub fn renew_streams(target: &TargetOptions, job: &Job, system: &System<'_>) -> 
 
     Ok(block_on(async {
         tokio::select! {
-            () = serve(&context, job, &tokens, claim) => {}
+            () = serve(&context, job, key, &tokens, claim) => {}
             () = until_exit(system.clock, &tokens.renewing, should_exit) => {}
         }
     })?)
@@ -87,6 +88,7 @@ fn choose_route(context: &AuthContext<'_>, job: &Job, env: &Environment) -> Opti
 async fn serve<'a>(
     context: &'a TrustedContext<'_>,
     job: &Job,
+    key: u64,
     tokens: &Tokens<'_>,
     mut claim: Claim<'a>,
 ) {
@@ -115,7 +117,7 @@ async fn serve<'a>(
             return;
         }
 
-        match Registry::new(context.store, context.credential_entry()).claim(job.key) {
+        match Registry::new(context.store, context.credential_entry()).claim(key) {
             Some(again) => claim = again,
             None => return,
         }
@@ -158,7 +160,6 @@ mod tests {
 
     pub(super) fn job_for(login: String) -> Job {
         Job {
-            key: 1,
             caller: None,
             has_route: false,
             login,

@@ -84,8 +84,8 @@ pub fn keep_streams_open(
         None => None,
     };
 
-    if let Some(job) = Job::new(ctx, env, credential, caller.as_ref()) {
-        job.start(ctx);
+    if let Some(job) = Job::new(ctx, credential, caller.as_ref()) {
+        job.start(ctx, env, caller.as_ref());
     }
 }
 

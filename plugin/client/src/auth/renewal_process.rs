@@ -28,8 +28,6 @@ use crate::store::{Entry, Store};
 /// What a process is started for. This is on its command line, so it must contain no secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Job {
-    /// Identifies the owner and the session. At most one process runs for each key.
-    pub key: u64,
     /// The ID of the program with which the process ends.
     pub caller: Option<u32>,
     /// Whether the owner's server and proxy lead to the issuer. The proxy's URL may contain a
@@ -50,7 +48,6 @@ impl Job {
     /// `None` if no process on this machine has to renew the credential.
     pub fn new(
         ctx: &AuthContext<'_>,
-        env: &Environment,
         credential: &Credential,
         caller: Option<&Process>,
     ) -> Option<Self> {
@@ -59,7 +56,6 @@ impl Job {
         };
 
         credential.requires_renewal().then(|| Self {
-            key: owner::key(&credential.session, caller, ctx.route, env),
             caller: caller.map(|caller| caller.pid),
             has_route: ctx.route.is_some(),
             login: login.to_owned(),
@@ -69,9 +65,19 @@ impl Job {
         })
     }
 
+    /// Identifies the owner and the session. At most one process runs for each key.
+    ///
+    /// The process computes its key itself. On its command line, the key would let other users test
+    /// guesses of a proxy's password.
+    pub fn key(&self, ctx: &AuthContext<'_>, env: &Environment, caller: Option<&Process>) -> u64 {
+        let owners_route = ctx.route.filter(|_| self.has_route);
+        owner::key(&self.session, caller, owners_route, env)
+    }
+
     /// Starts a process for this job, unless one is running.
-    pub fn start(&self, ctx: &AuthContext<'_>) {
-        if Registry::new(ctx.store, ctx.credential_entry()).is_running(self.key) {
+    pub fn start(&self, ctx: &AuthContext<'_>, env: &Environment, caller: Option<&Process>) {
+        let key = self.key(ctx, env, caller);
+        if Registry::new(ctx.store, ctx.credential_entry()).is_running(key) {
             return;
         }
 
@@ -113,7 +119,7 @@ pub struct Record {
 }
 
 /// The state of the process that says most about this credential's streams: a running one, or else
-/// one that has ended with a failure to renew the stored credential.
+/// one that has exited after a failure to renew the stored credential.
 pub fn state(store: &Store, entry: &Entry<'_>, now: OffsetDateTime) -> Option<Record> {
     let (running, exited) = Registry::new(store, *entry).reports();
     if running.is_empty() && exited.is_empty() {

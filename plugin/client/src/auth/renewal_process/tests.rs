@@ -30,9 +30,7 @@ fn state_of(ctx: &AuthContext<'_>) -> Option<Record> {
 #[test]
 fn only_a_renewable_credential_of_a_login_gets_a_process() {
     let home = FakeHome::new(UNREACHABLE_URL, false);
-    let has_job = |credential| {
-        Job::new(&home.context(), &Environment::default(), &credential, None).is_some()
-    };
+    let has_job = |credential| Job::new(&home.context(), &credential, None).is_some();
     let mut credential = renewable(fresh_credential("alice"));
     credential.session = "session".into();
 
@@ -81,11 +79,33 @@ fn command_line_has_no_password_and_needs_no_quotes() {
     let mut credential = renewable(fresh_credential("alice"));
     credential.session = r#"a" --issuer=b"#.into();
 
-    let job = Job::new(&ctx, &Environment::default(), &credential, None).unwrap();
+    let job = Job::new(&ctx, &credential, None).unwrap();
 
     assert!(job.has_route && !format!("{job:?}").contains("password"));
     assert!(!job.encode().contains([' ', '"']));
     assert_eq!(Job::decode(&job.encode()), Ok(job));
+}
+
+#[test]
+fn proxy_password_changes_the_key_but_not_the_command_line() {
+    let home = FakeHome::new(UNREACHABLE_URL, false);
+    let credential = renewable(fresh_credential("alice"));
+
+    let [first, second] = ["first", "second"].map(|password| {
+        let route = Route {
+            server: UNREACHABLE_URL.parse().unwrap(),
+            proxy: Some(format!("http://alice:{password}@proxy")),
+        };
+        let ctx = AuthContext {
+            route: Some(&route),
+            ..home.context()
+        };
+        let job = Job::new(&ctx, &credential, None).unwrap();
+        (job.key(&ctx, &Environment::default(), None), job.encode())
+    });
+
+    assert_ne!(first.0, second.0);
+    assert_eq!(first.1, second.1);
 }
 
 #[test]
