@@ -2,8 +2,8 @@
 //! a gateway.
 //!
 //! The [`cache`] holds a [`credential`] that is usually still fresh. [`login`] starts a session at
-//! the identity provider, and [`credential_renewal`] continues one. Both [`exchange`] the session's ID token
-//! for a [`certificate`], and [`store`] the result. They take their dependencies from a
+//! the identity provider, and [`credential_renewal`] continues one. Both [`exchange`] the session's
+//! ID token for a [`certificate`], and [`store`] the result. They take their dependencies from a
 //! [`context`]. A [`logout`] ends the session at an issuer.
 //!
 //! [`attempts`] and the locks in [`crate::store::lock`] let concurrent processes share one login,

@@ -2,8 +2,9 @@
 //!
 //! **Start at [`auth`].** [`auth::login`] starts a [`session`] at the identity provider,
 //! [`auth::exchange`] trades its ID token for a certificate at the issuer, and [`auth::store`] puts
-//! that in the keyring. Later runs find it in the [`auth::cache`], until [`auth::credential_renewal`] replaces
-//! it. The plugin's `get-credential` command calls these steps from `run_steps`.
+//! that in the keyring. Later runs find it in the [`auth::cache`], until
+//! [`auth::credential_renewal`] replaces it. The plugin's `get-credential` command calls these
+//! steps from `run_steps`.
 //!
 //! This crate may depend on `gatepass-api` and on the shared crates other than break-glass. It must
 //! not depend on clap, age, the ceremony or the issuer.

@@ -250,8 +250,8 @@ fn audit_refusal(
 }
 
 fn login_expired(id: &str) -> EarlyResponse {
-    let message = "your login has ended, so your decision was not recorded. Return to the request, \
-        and decide again";
+    let message = "your login is no longer valid, so your decision was not recorded. Return to \
+        the request, and decide again";
     unchanged(StatusCode::FORBIDDEN, message, id)
 }
 

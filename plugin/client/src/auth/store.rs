@@ -1,4 +1,4 @@
-//! Stores a new credential in the keyring, unless its session has ended meanwhile.
+//! Stores a new credential in the keyring, unless its session was logged out or replaced meanwhile.
 
 use crate::auth::context::TrustedContext;
 use crate::error::Error;

@@ -135,8 +135,8 @@ fn describe(
             return CheckResult::warning(CHECK, format!("{message}, and {cause}"), hint);
         }
         ("not-renewed", None) => {
-            "if no other check gives a cause, that login has ended, or its machine was asleep, \
-             offline or could not read its keyring. Start the command again"
+            "if no other check gives a cause, that login has expired or was replaced, or its \
+             machine was asleep, was offline or could not read its keyring. Start the command again"
         }
         _ => "if a command was running, check its effect before you repeat it",
     };

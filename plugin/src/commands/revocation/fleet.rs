@@ -156,8 +156,8 @@ fn finish_row(row: &mut Row<AffectedRevocations>, command: &RevokeArgs, is_unkno
     if row.reply.outcome == Outcome::Revoked
         && let Some(verdict) = enforced_verdict(row)
     {
-        let is_too_unknown = is_unknown && command.requires_known_target();
-        row.reply.outcome = report::outcome(verdict, is_too_unknown);
+        let fails_if_not_seen = is_unknown && command.requires_known_target();
+        row.reply.outcome = report::outcome(verdict, fails_if_not_seen);
     }
 
     let Row { cluster, reply, .. } = row;

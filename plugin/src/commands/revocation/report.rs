@@ -17,11 +17,11 @@ pub fn is_unknown_everywhere(verdicts: &[&Verdict]) -> bool {
     !verdicts.is_empty() && verdicts.iter().all(is_not_seen)
 }
 
-/// A cluster's outcome, which decides the exit code. `is_too_unknown` says that no selected cluster
-/// has seen the target, and that the command does not allow this.
-pub fn outcome(verdict: &Verdict, is_too_unknown: bool) -> Outcome {
+/// A cluster's outcome, which decides the exit code. `fails_if_not_seen` is true if no selected
+/// cluster has seen the target, and the command does not allow that.
+pub fn outcome(verdict: &Verdict, fails_if_not_seen: bool) -> Outcome {
     match verdict {
-        Verdict::NotSeen(_) if is_too_unknown => Outcome::NotSeen,
+        Verdict::NotSeen(_) if fails_if_not_seen => Outcome::NotSeen,
         Verdict::Revoked | Verdict::NotSeen(_) => Outcome::Revoked,
         Verdict::ProbablyMissed(_) => Outcome::ProbablyMissed,
         Verdict::Unconfirmed(_) => Outcome::Unconfirmed,
