@@ -195,3 +195,23 @@ async fn describe_streams(ctx: &TrustedContext<'_>) -> Option<String> {
     let counts: Vec<_> = counts.into_iter().flatten().collect();
     (!counts.is_empty()).then(|| counts.join(", "))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::session::CannotRefresh;
+    use crate::testing::revoked::session;
+
+    #[test]
+    fn session_that_is_refused_during_the_login_is_not_handed_over() {
+        let (mut old, new) = (session(100), session(0));
+        let live = LiveSessions {
+            fingerprints: vec![old.fingerprint()],
+        };
+        assert!(live.hands_over(&old, &new));
+
+        old.cannot_refresh = Some(CannotRefresh::refused("invalid_grant"));
+
+        assert!(!live.hands_over(&old, &new));
+    }
+}

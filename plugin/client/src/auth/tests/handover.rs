@@ -72,9 +72,14 @@ async fn another_account_takes_nothing_over() {
 
 #[tokio::test]
 async fn session_that_the_login_could_not_read_is_refreshed_afterwards() {
-    for (response, is_taken_over) in [(None, true), (Some(signed_out()), false)] {
+    for (account, response, refreshes, is_taken_over) in [
+        ("alice", None, 1, true),
+        ("alice", Some(signed_out()), 1, false),
+        ("bob", None, 0, false),
+    ] {
         let (cluster, mut home) = cluster_and_home();
-        let (earlier, later) = (cluster.session(100), cluster.session(0));
+        let (earlier, mut later) = (cluster.session(100), cluster.session(0));
+        later.subject = account.into();
         let (desktop, without_bus) = Store::with_and_without_desktop(home.paths.state_dir());
 
         home.store = desktop;
@@ -89,7 +94,7 @@ async fn session_that_the_login_could_not_read_is_refreshed_afterwards() {
         let successor = successor_of(&context(&home), &earlier.fingerprint()).await;
 
         assert_eq!(successor.ok(), is_taken_over.then(|| later.fingerprint()));
-        assert_eq!(cluster.requests(TOKEN_PATH).len(), 1);
+        assert_eq!(cluster.requests(TOKEN_PATH).len(), refreshes);
     }
 }
 
