@@ -5,7 +5,7 @@
 # An existing installation keeps its name: if your values have none, leave this out.
 name: prod
 url: https://gatepass.example.com
-image: registry.example.com/gatepass-issuer:0.10.0
+image: registry.example.com/gatepass-issuer:0.11.0
 idp:
   issuer: https://idp.example.com
   # No API server or other application may accept this client.

@@ -1,4 +1,4 @@
-# A tag such as v0.10.0 publishes the binaries, the issuer's image and the chart. Each binary is built on its target operating system.
+# A tag such as v0.11.0 publishes the binaries, the issuer's image and the chart. Each binary is built on its target operating system.
 # Nothing is published unless the gate and all four groups pass, the Linux packages pass `make test-release`, and the other plugins start.
 name: release
 on:

@@ -45,7 +45,7 @@ idp:
   # The maximum age of an ID token, from 1m to 24h. Defaults to 10m. See docs/revocation.md#how-long-access-lasts.
   # maxTokenAge: 1m
 
-# The issuer's image. A complete reference also works: `image: registry.example.com/gatepass-issuer:0.10.0`. A change replaces the pods.
+# The issuer's image. A complete reference also works: `image: registry.example.com/gatepass-issuer:0.11.0`. A change replaces the pods.
 image:
   # The image's name, with its registry. A published chart defaults to the image that was released with it, pinned by digest. The chart
   # in the source tree defaults to gatepass-issuer, which is what `make image` builds.
