@@ -142,7 +142,10 @@ pub fn fake_server_with_key(key: &KeyPair, responses: Vec<(u16, Value)>) -> Fake
             let (mut tcp, _) = listener.accept().unwrap();
             let mut tls = ServerConnection::new(config.clone()).unwrap();
             let mut stream = Stream::new(&mut tls, &mut tcp);
-            let request = read_request(&mut stream).expect("the request is complete");
+            // The plugin connects to the issuer during a refresh, and hangs up if the refresh fails.
+            let Some(request) = read_request(&mut stream) else {
+                continue;
+            };
             // Respond to connectivity probes with 404, without consuming a scripted response.
             let (status, body) = if request.path == probe::PATH {
                 problem(404, "not_found", "")
@@ -164,7 +167,7 @@ pub fn fake_server_with_key(key: &KeyPair, responses: Vec<(u16, Value)>) -> Fake
                 "HTTP/1.1 {status} X\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}",
                 body.len()
             );
-            stream.write_all(response.as_bytes()).unwrap();
+            let _ = stream.write_all(response.as_bytes());
             stream.conn.send_close_notify();
             let _ = stream.flush();
             let _ = stream.read(&mut [0; 64]);
@@ -195,4 +198,27 @@ pub fn problem(status: u16, code: &str, server_time: &str) -> (u16, Value) {
         "serverTime": server_time,
     });
     (status, body)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpStream;
+
+    use super::*;
+    use crate::http::{self, Request, Trust};
+
+    #[tokio::test]
+    async fn outlasts_a_client_that_hangs_up_before_its_request() {
+        let server = fake_server(vec![(200, json!({}))]);
+        drop(TcpStream::connect(server.url.trim_start_matches("https://")).unwrap());
+
+        let trust = Trust {
+            ca: Some(&server.ca),
+            proxy_ca: None,
+        };
+        let client = http::connector(&server.url, None, trust, None).unwrap();
+        let response = client.send(Request::get("/"), &[]).await.unwrap();
+
+        assert_eq!(response.status(), 200);
+    }
 }
