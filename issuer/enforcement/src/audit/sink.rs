@@ -39,7 +39,12 @@ pub trait Sink: Send + 'static {
 impl Sink for File {
     fn write_lines(&mut self, lines: &[u8]) -> io::Result<()> {
         self.write_all(lines)?;
-        self.sync_data()
+
+        // Syncing a pipe or a terminal fails, although the lines have been delivered.
+        if self.metadata()?.is_file() {
+            self.sync_data()?;
+        }
+        Ok(())
     }
 }
 

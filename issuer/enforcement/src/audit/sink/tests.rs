@@ -377,3 +377,14 @@ fn login_does_not_wait_for_a_backlog_of_secret_reads() {
     assert!(position.unwrap() <= 2 * MAX_READS_PER_BATCH, "{position:?}");
     assert_eq!(records.len(), FLOOD + 1);
 }
+
+#[test]
+fn writes_to_a_pipe() {
+    let (reader, writer) = io::pipe().unwrap();
+    let mut file = File::from(std::os::fd::OwnedFd::from(writer));
+
+    file.write_lines(b"{}\n").unwrap();
+
+    drop(file);
+    assert_eq!(io::read_to_string(reader).unwrap(), "{}\n");
+}
