@@ -72,7 +72,11 @@ impl App {
         let revocations = cache.as_reader();
         let view = Arc::new(View::new(clients, cache, Arc::clone(&clock)));
         let active = Arc::clone(&config);
-        let providers = move || active.load().cluster.providers().map(Into::into).collect();
+        let providers = move || {
+            let cluster = &active.load().cluster;
+            let with_mapping = |url: &str| (url.to_owned(), cluster.policy(url).names);
+            cluster.providers().map(with_mapping).collect()
+        };
         let accounts = Arc::new(Accounts::new(providers, Arc::clone(&clock)));
         let statuses = StatusReporter::new(
             clients,

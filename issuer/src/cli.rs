@@ -76,6 +76,10 @@ pub enum Command {
         /// `recording.storage`.
         #[arg(long)]
         online: bool,
+        /// Check only what needs no key and no other file, such as the claim rules and the `sudo`
+        /// roles. Use this in CI, before you apply a change.
+        #[arg(long, conflicts_with = "online")]
+        without_files: bool,
     },
     /// Rotate the client CA and the marker key in the Helm chart's Secret. Run it in one of the
     /// issuer's pods.

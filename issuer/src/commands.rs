@@ -25,6 +25,7 @@ use std::sync::Arc;
 
 use check::CheckResult;
 use fleet_entry::FleetEntryError;
+use gatepass_core::cluster::JwtAuthenticator;
 use gatepass_core::timestamp::Timestamp;
 use gatepass_enforcement::clock::Clock;
 use gatepass_recordings::{Console, RecordingsCommand, RecordingsError};
@@ -108,7 +109,14 @@ pub fn run(
             let next_steps = init::init(&options, clock())?;
             write_stdout(next_steps.as_bytes())
         }
-        Command::Check { from, online } => run_check(&from.config, online, Arc::new(clock.clone())),
+        Command::Check {
+            from,
+            without_files: true,
+            ..
+        } => run_check_without_files(&from.config),
+        Command::Check { from, online, .. } => {
+            run_check(&from.config, online, Arc::new(clock.clone()))
+        }
         Command::Rotate(args) => new_runtime()?.block_on(rotate::rotate(&args, clock())),
         Command::WaitForReload(args) => {
             new_runtime()?.block_on(wait_for_reload(&args))?;
@@ -185,6 +193,17 @@ fn run_check(config_file: &Path, online: bool, clock: Clock) -> Result<(), Comma
     outcome
 }
 
+fn run_check_without_files(config_file: &Path) -> Result<(), CommandError> {
+    let configuration = Configuration::read_without_files(config_file)?;
+    let policy = configuration.check_without_files()?;
+    report_results(&provider_problems(&configuration, &policy.authenticators))?;
+
+    let file = config_file.display();
+    write_check_output(&format!(
+        "{file} is valid. Its keys and the other files that it refers to were not checked.\n"
+    ))
+}
+
 fn describe_cluster(config: &RuntimeConfig) -> String {
     let cluster = &config.cluster;
     let providers = quantity(cluster.authenticators.len() as u64, "identity provider");
@@ -229,13 +248,10 @@ fn offline_problems(
     clock: &Clock,
 ) -> Vec<CheckResult> {
     let webhook = config.notifications.as_ref();
-    let scope_warnings = email_scope_warnings(&config.cluster.authenticators);
-    configuration
-        .group_prefix_conflict()
+    let webhook_problem = webhook.and_then(|webhook| webhook.read_secrets().err());
+    provider_problems(configuration, &config.cluster.authenticators)
         .into_iter()
-        .chain(webhook.and_then(|webhook| webhook.read_secrets().err()))
-        .map(|problem| CheckResult::Failed(problem.to_string()))
-        .chain(scope_warnings.into_iter().map(CheckResult::Warning))
+        .chain(webhook_problem.map(|problem| CheckResult::Failed(problem.to_string())))
         .chain(check::pasted::check(&config.cluster))
         .chain(check::sudo_groups::check(&config.cluster))
         .chain(rotate::check_schedule(&config.keys))
@@ -246,6 +262,20 @@ fn offline_problems(
         .chain(check::keys::check_expiries(&config.expiries, clock()))
         .chain(check::keys::check_serving_chain(config, clock()))
         .chain(check::keys::check_cas(config))
+        .collect()
+}
+
+fn provider_problems(
+    configuration: &Configuration,
+    authenticators: &[JwtAuthenticator],
+) -> Vec<CheckResult> {
+    let conflict = configuration.group_prefix_conflict();
+    let failure = conflict.map(|problem| CheckResult::Failed(problem.to_string()));
+    let warnings = email_scope_warnings(authenticators).into_iter();
+
+    failure
+        .into_iter()
+        .chain(warnings.map(CheckResult::Warning))
         .collect()
 }
 

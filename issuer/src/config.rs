@@ -9,8 +9,10 @@
 //!
 //! 1. Add the field in `config/file.rs`, or in its module in `config/sections/`. Its doc comment
 //!    becomes the description in the schema.
-//! 2. Validate it in `config/build.rs`, and test that in `config/tests/`.
+//! 2. Validate it in `config/policy.rs`, or in `config/build.rs` if that needs a file. Test that in
+//!    `config/tests/`.
 //! 3. Run `make generate`, which updates `config.schema.json`, and commit the result.
+//! 4. Say what its reload does, in `routes/tests/gateway/reloadable_keys.rs`.
 
 pub mod active;
 pub(crate) mod authenticators;
@@ -23,6 +25,7 @@ mod file;
 pub(crate) mod headlamp;
 pub(crate) mod key_loader;
 pub mod kubeconfig;
+mod policy;
 mod referenced_file;
 pub mod reload;
 pub(crate) mod sections;

@@ -439,3 +439,54 @@ fn serves_until_sigterm_or_sigint() {
         assert_eq!(child.wait().unwrap().code(), Some(0));
     }
 }
+
+#[test]
+fn check_without_files_needs_no_keys_and_finds_a_broken_rule() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("issuer.yaml");
+    let valid = include_str!("../src/config/tests/first.yaml");
+    let with_rule =
+        |rule: &str| valid.replace("    clients:", &format!("    {rule}\n    clients:"));
+    let check = |text: &str| {
+        std::fs::write(&file, text).unwrap();
+        run(&[
+            "check",
+            "--without-files",
+            "--config",
+            file.to_str().unwrap(),
+        ])
+    };
+
+    let (code, stdout, stderr) = check(valid);
+    assert_eq!(code, Some(0), "{stderr}");
+    assert!(stdout.contains("is valid"), "{stdout}");
+
+    let gateway = format!("{valid}gateway: {{}}\n");
+    for (text, key) in [
+        (
+            with_rule("claimValidationRules: [{expression: 'a('}]"),
+            "claimValidationRules[0]",
+        ),
+        (
+            with_rule("examples: [{claims: {}, username: a}]"),
+            "examples[0]",
+        ),
+        (
+            format!("{gateway}sudo: [{{role: a, for: [b], reason: '('}}]"),
+            "sudo[0]",
+        ),
+        (
+            format!("{gateway}recording: {{storage: a, recipients: [b]}}"),
+            "recording.recipients",
+        ),
+        (format!("{valid}breakGlass: [{{kit: a}}]"), "breakGlass"),
+        (
+            format!("{valid}notifications: {{format: json, urlFile: a}}"),
+            "signingKeyFile",
+        ),
+    ] {
+        let (code, _, stderr) = check(&text);
+        assert_eq!(code, Some(1), "{key}");
+        assert!(stderr.contains(key), "{stderr}");
+    }
+}

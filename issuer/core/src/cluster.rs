@@ -1,6 +1,7 @@
 //! The configuration of a cluster.
 
 mod mac;
+mod policy_digest;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,6 +10,7 @@ use gatepass_api::ApiServer;
 use gatepass_api::gateway::BearerTokens;
 use gatepass_api::revocation::Target;
 use gatepass_break_glass::kit::Kit;
+pub use policy_digest::{Digest, PolicyDigest};
 use serde_json::{Map, Value};
 
 use crate::policy::mapping::{self, MappedIdentity, Mapping, RuleResult, standard_scope};
@@ -36,9 +38,8 @@ pub struct Cluster {
     pub has_gateway: bool,
     /// Who may use a bearer token at the gateway.
     pub bearer_tokens: BearerTokens,
-    /// If open requests need renewals, the time for which they outlive their session's newest
-    /// credential.
-    pub renewal_grace: Option<Duration>,
+    /// Whether a request stays open only while its session keeps renewing.
+    pub requires_renewal: bool,
     /// The break-glass kits whose certificates the gateway accepts. Each kit describes one
     /// emergency CA.
     pub break_glass: Vec<Kit>,
@@ -101,12 +102,21 @@ impl Cluster {
             .map(|authenticator| authenticator.idp.issuer.as_str())
     }
 
-    /// Whether the plugin, a workload or a browser may log in with this client of this provider.
-    pub(crate) fn has_client(&self, provider: &str, client_id: &str) -> bool {
+    /// The client with this ID, if the plugin, a workload or a browser may log in with it.
+    pub(crate) fn client(&self, provider: &str, client_id: &str) -> Option<&Client> {
         let for_browsers = self.browser_auth.iter().map(|auth| &auth.authenticator.idp);
         self.idps()
             .chain(for_browsers)
-            .any(|idp| idp.issuer == provider && idp.client(client_id).is_some())
+            .filter(|idp| idp.issuer == provider)
+            .find_map(|idp| idp.client(client_id))
+    }
+
+    /// The digest of a provider's rules and mappings. It has the default value if the provider is
+    /// not trusted.
+    pub fn policy(&self, provider: &str) -> PolicyDigest {
+        let mut authenticators = self.authenticators.iter();
+        let authenticator = authenticators.find(|it| it.idp.issuer == provider);
+        authenticator.map(|it| it.policy).unwrap_or_default()
     }
 
     /// The configured prefixes of usernames and groups.
@@ -178,9 +188,18 @@ impl BrowserAuth {
 pub struct JwtAuthenticator {
     pub idp: IdentityProvider,
     pub mapping: Mapping,
+    policy: PolicyDigest,
 }
 
 impl JwtAuthenticator {
+    pub fn new(idp: IdentityProvider, mapping: Mapping) -> Self {
+        Self {
+            policy: PolicyDigest::new(&idp, &mapping),
+            idp,
+            mapping,
+        }
+    }
+
     /// Maps claims to an identity, without verifying them.
     pub fn identity(&self, claims: &Map<String, Value>) -> Result<MappedIdentity, mapping::Error> {
         self.identity_with_scopes(claims, &[])
@@ -255,6 +274,8 @@ pub struct Lifetimes {
     pub cap_at_token_expiry: bool,
     /// The maximum session lifetime, measured from the login time.
     pub session: Duration,
+    /// The time for which a request that needs a newer credential outlives its latest one.
+    pub grace: Duration,
 }
 
 #[cfg(test)]
@@ -279,18 +300,18 @@ mod tests {
             flows: Vec::new(),
             binding: gatepass_api::Binding::Required,
         };
-        let authenticator = JwtAuthenticator {
-            idp: IdentityProvider {
+        let authenticator = JwtAuthenticator::new(
+            IdentityProvider {
                 issuer: "https://idp.test".into(),
                 clients: vec![client(None)],
                 max_token_age: Duration::ZERO,
                 certificate_authority: None,
             },
-            mapping: Mapping {
+            Mapping {
                 groups: Some(claim("groups")),
                 ..Mapping::new(claim("email"))
             },
-        };
+        );
 
         let requested_scopes = |advertised: Option<&str>| {
             let advertised: Option<Vec<_>> =

@@ -390,12 +390,8 @@ impl Gateway {
             cluster.authorize(credential, &self.services.revocations, now)
         });
 
-        if let Some(grace) = cluster.renewal_grace {
-            self.registry.close_unrenewed(grace, now);
-        }
-        if let Some(recording) = recording {
-            self.registry.close_unrecorded(&recording);
-        }
+        self.registry.close_unrenewed(&cluster, now);
+        self.registry.close_misrecorded(recording.as_deref());
     }
 
     /// Closes stalled requests if `memory_use` reports that memory is short.

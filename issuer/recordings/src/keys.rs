@@ -36,6 +36,25 @@ pub enum Recipient {
     TaggedPostQuantum(Box<tagpq::Recipient>),
 }
 
+impl PartialEq for Recipient {
+    fn eq(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Age(a), Self::Age(b)) => a == b,
+            (Self::Ssh(a), Self::Ssh(b)) => ssh_key_data(a) == ssh_key_data(b),
+            (Self::PostQuantum(a), Self::PostQuantum(b)) => a == b,
+            (Self::TaggedPostQuantum(a), Self::TaggedPostQuantum(b)) => a == b,
+            _ => false,
+        }
+    }
+}
+
+/// The encoded public key, without its comment. age cannot compare SSH recipients.
+fn ssh_key_data(recipient: &ssh::Recipient) -> &[u8] {
+    match recipient {
+        ssh::Recipient::SshRsa(data, _) | ssh::Recipient::SshEd25519(data, _) => data,
+    }
+}
+
 /// The messages must not quote an entry, which may be a private key.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecipientError {

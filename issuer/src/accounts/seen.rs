@@ -1,12 +1,14 @@
 //! Remembers the users and credentials that this replica has seen, so that it can tell whether a
 //! revocation hit its target. Only the accounts survive a restart, in the [`record`].
 
+use std::borrow::Borrow as _;
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::hash::{BuildHasher as _, RandomState};
 use std::time::Duration;
 
 use gatepass_api::revocation::status::Account;
 use gatepass_api::revocation::{Subject, Target, subject_id_of};
+use gatepass_core::cluster::Digest;
 use gatepass_core::policy::revocation::accounts::{KnownAccounts, NamedAccount};
 use gatepass_core::timestamp::Timestamp;
 use gatepass_core::token::ids;
@@ -26,6 +28,8 @@ const MIN_IDS: usize = 50_000;
 pub(crate) struct Sighting<'a> {
     /// The identity provider's OIDC issuer URL.
     pub(crate) provider: &'a str,
+    /// The claim mapping that produced these names.
+    pub(crate) mapping: Digest,
     pub(crate) username: &'a str,
     pub(crate) uid: &'a str,
     pub(crate) groups: &'a [String],
@@ -56,8 +60,10 @@ pub(crate) struct Seen {
     pub(crate) is_record_full: bool,
     /// The configured username and group prefixes, in lower case.
     prefixes: BTreeSet<String>,
-    /// The identity providers that are trusted now. A name counts as seen only at one of them.
+    /// The identity providers that are trusted now.
     pub(crate) providers: Vec<String>,
+    /// The current claim mapping of each of those providers.
+    pub(crate) mappings: Vec<Digest>,
     /// Hashes of the latest session IDs and credential IDs. When `ids` is full, it replaces
     /// `older_ids`.
     ids: HashSet<u64>,
@@ -71,9 +77,11 @@ struct Name {
     last_login: Timestamp,
     /// The subject ID of the latest account with this name.
     holder: Option<String>,
-    is_of_workload: bool,
-    /// The identity providers at which the name was seen.
+    /// The identity providers at which an account or a subject had the name.
     providers: Vec<String>,
+    /// The claim mappings that gave the name to a group or a workload. Unlike an account, these
+    /// cannot be followed to a new name, so the name counts only while its mapping is in use.
+    mappings: Vec<Digest>,
 }
 
 impl Seen {
@@ -92,14 +100,23 @@ impl Seen {
         prefixes: impl Iterator<Item = &'a str>,
     ) -> bool {
         let subject_id = subject_id_of(sighting.session);
-        let groups = sighting.groups.iter().cloned().map(Target::Group);
-        let names = names_of(sighting.username, sighting.uid, subject_id);
+        let [username, uid, subject] = names_of(sighting.username, sighting.uid, subject_id);
+        let mut of_mapping = Vec::from_iter(sighting.groups.iter().cloned().map(Target::Group));
+        let mut of_provider = vec![subject];
+        if sighting.is_workload {
+            of_mapping.extend([username, uid]);
+        } else {
+            of_provider.extend([username, uid]);
+        }
 
         let count_before = self.names.len();
-        for name in groups.chain(names) {
-            let name = self.names.entry(name).or_default();
-            name.see(sighting.provider, sighting.issued_at, sighting.login_time);
-            name.is_of_workload |= sighting.is_workload;
+        for name in of_mapping {
+            let name = self.see(name, sighting.issued_at, sighting.login_time);
+            insert_once(&mut name.mappings, &sighting.mapping);
+        }
+        for name in of_provider {
+            let name = self.see(name, sighting.issued_at, sighting.login_time);
+            insert_once(&mut name.providers, sighting.provider);
         }
         if self.names.len() > count_before || self.prefixes.is_empty() {
             self.prefixes.extend(prefixes.map(str::to_lowercase));
@@ -138,8 +155,8 @@ impl Seen {
             ..
         } = &stored.account;
         for name in names_of(&stored.username, uid, subject_id) {
-            let name = self.names.entry(name).or_default();
-            name.see(provider, stored.issued_at, stored.issued_at);
+            let name = self.see(name, stored.issued_at, stored.issued_at);
+            insert_once(&mut name.providers, provider);
         }
 
         // A later sighting at another replica does not take back that this one has seen the name.
@@ -147,6 +164,13 @@ impl Seen {
             stored.is_restored = (self.accounts.get(subject_id)).is_some_and(|it| it.is_restored);
         }
         self.add_account(stored);
+    }
+
+    fn see(&mut self, name: Target, issued_at: Timestamp, login_time: Timestamp) -> &mut Name {
+        let name = self.names.entry(name).or_default();
+        name.last_issued = name.last_issued.max(issued_at);
+        name.last_login = name.last_login.max(login_time);
+        name
     }
 
     fn add_account(&mut self, known: NamedAccount) -> bool {
@@ -183,7 +207,8 @@ impl Seen {
     }
 
     pub(crate) fn is_name_of_workload(&self, target: &Target) -> bool {
-        self.name(target).is_some_and(|name| name.is_of_workload)
+        let is_mapped = |name| self.has_current_mapping(name);
+        !matches!(target, Target::Group(_)) && self.name(target).is_some_and(is_mapped)
     }
 
     /// The latest account that was seen with this username, which may have been renamed since.
@@ -214,7 +239,17 @@ impl Seen {
                 .get(&Target::Uid(ids::subject_id(issuer, subject))),
             _ => self.names.get(target),
         };
-        name.filter(|name| name.was_seen_at(&self.providers))
+        name.filter(|name| self.is_current(name))
+    }
+
+    /// Whether a login can still have the name, as far as the configuration shows.
+    fn is_current(&self, name: &Name) -> bool {
+        let has_trusted_provider = self.providers.iter().any(|it| name.providers.contains(it));
+        has_trusted_provider || self.has_current_mapping(name)
+    }
+
+    fn has_current_mapping(&self, name: &Name) -> bool {
+        self.mappings.iter().any(|it| name.mappings.contains(it))
     }
 
     /// The known names that may be other spellings of `target`, or similar to it.
@@ -235,7 +270,7 @@ impl Seen {
                 .names
                 .iter()
                 .filter(|(other, _)| other.kind() == target.kind() && *other != target)
-                .filter(|(_, name)| name.was_seen_at(&self.providers))
+                .filter(|(_, name)| self.is_current(name))
                 .map(|(other, name)| (other.clone(), name.last_login))
                 .collect(),
         };
@@ -259,23 +294,19 @@ impl Seen {
 }
 
 impl Name {
-    fn see(&mut self, provider: &str, issued_at: Timestamp, login_time: Timestamp) {
-        self.last_issued = self.last_issued.max(issued_at);
-        self.last_login = self.last_login.max(login_time);
-
-        if !self.providers.iter().any(|other| other == provider) {
-            // Saves memory: nearly every name has one provider.
-            self.providers.reserve_exact(1);
-            self.providers.push(provider.into());
-        }
-    }
-
-    fn was_seen_at(&self, providers: &[String]) -> bool {
-        providers.iter().any(|it| self.providers.contains(it))
-    }
-
     fn is_recent(&self, now: Timestamp) -> bool {
         now.since(self.last_issued) < MAX_AGE
+    }
+}
+
+fn insert_once<T>(list: &mut Vec<T::Owned>, item: &T)
+where
+    T: ToOwned + PartialEq + ?Sized,
+{
+    if !list.iter().any(|other| other.borrow() == item) {
+        // Saves memory: nearly every list has one item.
+        list.reserve_exact(1);
+        list.push(item.to_owned());
     }
 }
 

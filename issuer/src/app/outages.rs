@@ -39,7 +39,7 @@ impl App {
     pub(crate) async fn bridge_outages(&self, gateway: &Gateway) {
         let has_issuance_failed = self.has_issuance_failed.swap(false, Ordering::Relaxed);
         let config = self.config.load_full();
-        if config.cluster.renewal_grace.is_none() {
+        if !config.cluster.requires_renewal {
             return;
         }
 

@@ -2,6 +2,7 @@
 //! has loaded a configuration.
 
 use std::net::SocketAddr;
+use std::path::Path;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -13,14 +14,20 @@ use tower::BoxError;
 
 use crate::cli::WaitForReloadArgs;
 use crate::config::reload::Digests;
+use crate::config::{ConfigError, Configuration};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+/// The path at which the chart mounts the configuration file. An image that does not know a
+/// variable ignores it, but would refuse a flag.
+const FILE_VARIABLE: &str = "GATEPASS_AWAITED_CONFIG";
 
 #[derive(Debug, thiserror::Error)]
 pub enum WaitError {
     #[error(transparent)]
     Client(#[from] ClientError),
+    #[error("the new configuration is invalid, so the replicas keep the previous one: {}", .0.problem)]
+    Invalid(#[from] ConfigError),
     #[error(
         "the replicas refuse the new configuration, and keep using the previous one. Their log has \
          the cause:\n  {log_command}"
@@ -63,6 +70,14 @@ struct Survey {
 }
 
 pub(super) async fn wait_for_reload(args: &WaitForReloadArgs) -> Result<(), WaitError> {
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the chart names the file in the environment"
+    )]
+    if let Some(file) = std::env::var_os(FILE_VARIABLE) {
+        check_awaited_file(Path::new(&file), &args.digest)?;
+    }
+
     let client = https::client_builder()
         .no_proxy()
         .https_only(false)
@@ -71,6 +86,18 @@ pub(super) async fn wait_for_reload(args: &WaitForReloadArgs) -> Result<(), Wait
         .map_err(ClientError::from)?;
 
     wait(args, async || survey(&client, args).await).await
+}
+
+/// Finds most mistakes minutes before the kubelet gives the file to the replicas. The kubelet may
+/// have mounted an earlier version from its cache, which says nothing about the awaited one.
+fn check_awaited_file(file: &Path, awaited: &str) -> Result<(), ConfigError> {
+    match Configuration::read_without_files(file) {
+        Ok(configuration) if configuration.digest == awaited => {
+            configuration.check_without_files().map(drop)
+        }
+        Err(error) if error.digest.as_deref() == Some(awaited) => Err(error),
+        Ok(_) | Err(_) => Ok(()),
+    }
 }
 
 async fn wait(args: &WaitForReloadArgs, survey: impl AsyncFn() -> Survey) -> Result<(), WaitError> {
@@ -142,7 +169,7 @@ impl Progress {
         match (is_active, refuses_awaited) {
             // A refusal of the active file concerns a later change to a file that it refers to.
             (true, None | Some(true)) => Self::Loaded,
-            // A rollback is complete only when the replica could also restart.
+            // A refused value is undone only when the replica could also restart.
             (true, Some(false)) => Self::Pending("it still has a file that it refused".into()),
             (false, Some(true)) => Self::Refused,
             (false, None | Some(false)) => Self::Pending("it still has another file".into()),
@@ -176,6 +203,9 @@ impl Survey {
 
 #[cfg(test)]
 mod tests {
+    use aws_lc_rs::digest::{SHA256, digest};
+    use data_encoding::HEXLOWER;
+
     use super::*;
 
     /// A replica's active digest, and the one that it refuses.
@@ -218,6 +248,28 @@ mod tests {
         (outcome, started.elapsed().as_secs())
     }
 
+    #[test]
+    fn checks_the_mounted_file_only_if_it_is_the_awaited_one() {
+        let valid = include_str!("../config/tests/first.yaml");
+        let file = tempfile::NamedTempFile::new().unwrap();
+
+        for (text, problem) in [
+            (valid.to_owned(), None),
+            (format!("{valid}unknown: 1\n"), Some("unknown")),
+            (valid.replace("required", "off"), Some("binding")),
+        ] {
+            std::fs::write(&file, &text).unwrap();
+            let digest = HEXLOWER.encode(digest(&SHA256, text.as_bytes()).as_ref());
+
+            let error = check_awaited_file(file.path(), &digest).err();
+            assert_eq!(error.is_some(), problem.is_some(), "{error:?}");
+            if let Some((error, problem)) = error.zip(problem) {
+                assert!(error.to_string().contains(problem), "{error}");
+            }
+            assert_eq!(check_awaited_file(file.path(), "another"), Ok(()));
+        }
+    }
+
     #[tokio::test(start_paused = true)]
     async fn waits_for_every_replica() {
         assert_eq!(outcome(&[NEW, NEW], &[]).await, ("loaded", 0));
@@ -240,7 +292,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn rollback_waits_until_the_refused_file_is_gone() {
+    async fn undoing_a_value_waits_until_the_refused_file_is_gone() {
         for active in ["new", "old"] {
             let replicas = [(active, Some("invalid")); 2];
 

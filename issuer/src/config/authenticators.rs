@@ -117,14 +117,16 @@ pub(super) fn build_authenticators(
 
     let build = |(position, provider): (usize, &file::IdentityProvider)| {
         let key = format!("authentication.jwt[{position}]");
-        let mut authenticator = build_authenticator(provider, &key)?;
-        let mapping = &mut authenticator.mapping;
+        let idp = build_idp(provider, &key)?;
+        let mut mapping = build_mapping(provider, &key)?;
         mapping.other_username_prefixes =
             prefixes_extending(mapping.username.prefix(), username_prefixes.clone());
         mapping.other_group_prefixes = prefixes_extending(
             mapping.groups.as_ref().and_then(NameSource::prefix),
             group_prefixes.clone(),
         );
+
+        let authenticator = JwtAuthenticator::new(idp, mapping);
         check_examples(provider, &authenticator, &key)?;
         Ok::<_, InvalidSetting>(authenticator)
     };
@@ -178,10 +180,10 @@ fn check_examples(
     Ok(())
 }
 
-fn build_authenticator(
+fn build_idp(
     provider: &file::IdentityProvider,
     key: &str,
-) -> Result<JwtAuthenticator, InvalidSetting> {
+) -> Result<IdentityProvider, InvalidSetting> {
     let audiences = &provider.issuer.audiences;
     let clients = match &provider.clients {
         Some(clients) => clients.clone(),
@@ -260,7 +262,6 @@ fn build_authenticator(
         ));
     }
 
-    let mapping = build_mapping(provider, key)?;
     let convert_flow = |flow| match flow {
         file::Flow::Browser => Flow::Browser,
         file::Flow::Device => Flow::Device,
@@ -279,14 +280,11 @@ fn build_authenticator(
         },
     };
 
-    Ok(JwtAuthenticator {
-        idp: IdentityProvider {
-            issuer: provider.issuer.url.clone(),
-            clients: clients.into_iter().map(convert_client).collect(),
-            max_token_age: provider.max_token_age.0,
-            certificate_authority: provider.issuer.certificate_authority.clone(),
-        },
-        mapping,
+    Ok(IdentityProvider {
+        issuer: provider.issuer.url.clone(),
+        clients: clients.into_iter().map(convert_client).collect(),
+        max_token_age: provider.max_token_age.0,
+        certificate_authority: provider.issuer.certificate_authority.clone(),
     })
 }
 

@@ -1,5 +1,5 @@
-//! Builds the objects that the server uses from the configuration: the signer, TLS settings, HMAC
-//! keys, claim mappings and detection rules.
+//! Builds the objects that the server uses from the configuration: the signer, TLS settings and
+//! HMAC keys. The part that needs no files is in [`super::policy`].
 
 use std::path::Path;
 use std::sync::Arc;
@@ -7,11 +7,11 @@ use std::sync::Arc;
 use gatepass_api::ApiServer;
 use gatepass_api::gateway::BearerTokens;
 use gatepass_break_glass::kit::Kit;
-use gatepass_core::cluster::{Cluster, Lifetimes, Replicas, TrustedKeys};
+use gatepass_core::cluster::{Cluster, JwtAuthenticator, Lifetimes, Replicas, TrustedKeys};
 use gatepass_core::flows::exchange;
-use gatepass_core::policy::detection::{AllowedUser, DetectionRules};
-use gatepass_core::policy::pattern::{Pattern, Patterns};
+use gatepass_core::policy::detection::DetectionRules;
 use gatepass_core::policy::revocation::Mode;
+use gatepass_core::policy::sudo::Roles;
 use gatepass_core::timestamp::Timestamp;
 use gatepass_core::token::marker::{MIN_KEY_BYTES, MarkerKey, MarkerKeys};
 use gatepass_enforcement::gateway::Recording;
@@ -25,15 +25,14 @@ use x509_cert::Certificate;
 use x509_cert::der::pem::LineEnding;
 use x509_cert::der::{Encode as _, EncodePem as _};
 
-use super::authenticators::build_authenticators;
 use super::ca_problems::{self, CaProblem};
 use super::expiry::{self, Expiry};
-use super::file::{self, Configuration, Expected};
+use super::file::{self, Configuration};
+use super::policy::Policy;
 use super::referenced_file::File;
 use super::sections::break_glass::verify_kits;
 use super::sections::key_rotation::LoadedKeys;
 use super::sections::notifications::Notifications;
-use super::sections::sudo::build_roles;
 use super::sections::web::Web;
 use super::serving_chain::ServingChain;
 use super::serving_key::serving_key_pair;
@@ -99,6 +98,12 @@ impl RuntimeConfig {
     }
 
     fn build(config: &Configuration, now: Timestamp) -> Result<Self, InvalidSetting> {
+        let Policy {
+            authenticators,
+            roles,
+            detection_rules,
+        } = Policy::new(config)?;
+
         let directory = config.directory();
         let signer = config.signer.build(directory, now)?;
         let KeyMaterial {
@@ -111,8 +116,16 @@ impl RuntimeConfig {
         let (other_ca_names, other_ca_keys): (Vec<_>, Vec<_>) = other_cas.into_iter().unzip();
         let key_pair = serving_key_pair(&config.listen, &config.cluster.url)?;
 
-        check_settings(config)?;
-        let mut cluster = build_cluster(config, &keys, hmac_keys, &key_pair, now)?;
+        check_kubeconfig(config)?;
+        let mut cluster = build_cluster(
+            config,
+            authenticators,
+            roles,
+            &keys,
+            hmac_keys,
+            &key_pair,
+            now,
+        )?;
         let other_ca_keys = other_ca_keys
             .into_iter()
             .map(|key| (key, TrustedKeys::ALWAYS));
@@ -160,7 +173,7 @@ impl RuntimeConfig {
             tls,
             validity,
             webhooks,
-            rules: build_detection_rules(&config.audit)?,
+            rules: detection_rules,
             audits_arguments: config.audit.command_arguments,
             mode: match config.revocation.mode {
                 file::Mode::BestEffort => Mode::BestEffort,
@@ -247,47 +260,11 @@ fn load_listener(
     Ok((listener, validity))
 }
 
-/// Checks the settings that no object is built from, and those that depend on each other.
-fn check_settings(config: &Configuration) -> Result<(), InvalidSetting> {
+fn check_kubeconfig(config: &Configuration) -> Result<(), InvalidSetting> {
     if let Some(kubeconfig) = &config.revocation.kubeconfig {
         // Discard the parser's error message, because it could quote a secret from the file.
         Kubeconfig::from_yaml(&kubeconfig.text)
             .map_err(|_| InvalidSetting::new("revocation.kubeconfig", "not a valid kubeconfig"))?;
-    }
-
-    let has_proxy = config.listen.terminating_proxy.is_some();
-    let bearer_tokens = config.gateway.map(|gateway| gateway.bearer_tokens);
-    if has_proxy && bearer_tokens.is_some_and(|mode| mode != file::BearerTokens::Always) {
-        return Err(InvalidSetting::new(
-            "listen.terminatingProxy",
-            "requires `gateway.bearerTokens: always`, because client certificates do not reach the \
-             gateway through such a proxy",
-        ));
-    }
-
-    let limits = [
-        ("limits.maxConnections", config.limits.max_connections),
-        (
-            "gateway.maxConnections",
-            config.gateway.unwrap_or_default().max_connections,
-        ),
-    ];
-    if let Some((key, _)) = limits
-        .iter()
-        .find(|(_, limit)| !(1..=100_000).contains(limit))
-    {
-        return Err(InvalidSetting::new(*key, "must be from 1 to 100000"));
-    }
-
-    // Require a certificate that browsers trust, because a user who dismisses a certificate warning
-    // exposes the session cookie to any on-path attacker.
-    let is_trusted_by_browsers = config.listen.tls.certificate.is_some() || has_proxy;
-    if config.web.is_some() && (config.gateway.is_none() || !is_trusted_by_browsers) {
-        return Err(InvalidSetting::new(
-            "web",
-            "requires `gateway` and a certificate that browsers trust: set listen.tls.certificate, \
-             or listen.terminatingProxy if a proxy terminates TLS",
-        ));
     }
     Ok(())
 }
@@ -296,12 +273,15 @@ fn check_settings(config: &Configuration) -> Result<(), InvalidSetting> {
 /// of a rotation.
 fn build_cluster(
     config: &Configuration,
+    authenticators: Vec<JwtAuthenticator>,
+    roles: Roles,
     keys: &LoadedKeys,
     hmac_keys: MarkerKeys,
     serving: &PemPair,
     now: Timestamp,
 ) -> Result<Cluster, InvalidSetting> {
     let has_gateway = config.gateway.is_some();
+    let gateway = config.gateway.unwrap_or_default();
     let url = &config.cluster.url;
     let serving_ca =
         extract_certificates("listen.tls.authority", config.listen.tls.authority.as_ref())?;
@@ -327,17 +307,6 @@ fn build_cluster(
         }),
     };
 
-    let authenticators = build_authenticators(&config.authentication.jwt)?;
-    let with_extra = authenticators
-        .iter()
-        .position(|one| !one.mapping.extra.is_empty());
-    if !has_gateway && let Some(position) = with_extra {
-        return Err(InvalidSetting::new(
-            format!("authentication.jwt[{position}].claimMappings.extra"),
-            "requires `gateway`, because client certificates cannot carry extra attributes",
-        ));
-    }
-
     Ok(Cluster {
         id: config.cluster.id.clone(),
         name: config.cluster.name.clone(),
@@ -345,15 +314,13 @@ fn build_cluster(
         issuer_ca: public_ca,
         api_server,
         has_gateway,
-        renewal_grace: config
-            .gateway
-            .and_then(|gateway| gateway.streams.required_renewal_grace()),
-        bearer_tokens: match config.gateway.unwrap_or_default().bearer_tokens {
+        requires_renewal: has_gateway && gateway.streams.require_renewal,
+        bearer_tokens: match gateway.bearer_tokens {
             file::BearerTokens::Off => BearerTokens::Off,
             file::BearerTokens::WhenNeeded => BearerTokens::WhenNeeded,
             file::BearerTokens::Always => BearerTokens::Always,
         },
-        break_glass: verify_kits(&config.break_glass, url, has_gateway)?,
+        break_glass: verify_kits(&config.break_glass, url)?,
         download_url: config.cluster.download.clone(),
         authenticators,
         browser_auth: None,
@@ -362,11 +329,12 @@ fn build_cluster(
             ca: serving_ca,
             server_name: server_name(&serving.certificate, url),
         },
-        roles: build_roles(&config.sudo, has_gateway)?,
+        roles,
         lifetimes: Lifetimes {
             certificate: config.certificate.ttl.0,
             cap_at_token_expiry: config.certificate.cap_at_token_expiry,
             session: config.session.max_age.0,
+            grace: gateway.streams.grace(),
         },
         hmac_keys,
         retired_keys: load_hmac_keys(keys.rotation.retired_keys()).ok(),
@@ -503,45 +471,6 @@ fn load_hmac_keys<'a>(texts: impl Iterator<Item = &'a str>) -> Result<MarkerKeys
             ),
         )
     })
-}
-
-fn build_detection_rules(audit: &file::Audit) -> Result<DetectionRules, InvalidSetting> {
-    let compile_all = |key: &str, strings: &[String]| -> Result<Patterns, InvalidSetting> {
-        let compile = |text: &String| {
-            Pattern::new(text)
-                .map_err(|error| InvalidSetting::new(key, format!("{text:?}: {error}")))
-        };
-        Ok(Patterns::new(
-            strings.iter().map(compile).collect::<Result<_, _>>()?,
-        ))
-    };
-
-    let build_allowed_user = |(position, allowed): (usize, &file::Allowed)| {
-        let key = format!("audit.allowed[{position}]");
-        Ok(AllowedUser {
-            username: Pattern::new(&allowed.username).map_err(at_key(format!("{key}.username")))?,
-            groups: compile_all(&format!("{key}.groups"), &allowed.groups)?,
-        })
-    };
-
-    let Expected { usernames, groups } = &audit.expected;
-    let compile_optional = |key, strings: &Option<Vec<String>>| {
-        strings
-            .as_deref()
-            .map(|strings| compile_all(key, strings))
-            .transpose()
-    };
-
-    Ok(DetectionRules::new(
-        audit
-            .allowed
-            .iter()
-            .enumerate()
-            .map(build_allowed_user)
-            .collect::<Result<_, InvalidSetting>>()?,
-        compile_optional("audit.expected.usernames", usernames)?,
-        compile_optional("audit.expected.groups", groups)?,
-    ))
 }
 
 /// The validity period of a serving certificate.

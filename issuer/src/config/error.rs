@@ -12,7 +12,7 @@ pub struct ConfigError {
     pub file: PathBuf,
     pub problem: InvalidSetting,
     /// The digest of the file's text, if it was read but did not yield a configuration.
-    pub(super) digest: Option<String>,
+    pub(crate) digest: Option<String>,
 }
 
 impl ConfigError {

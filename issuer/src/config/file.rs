@@ -83,7 +83,8 @@ pub struct Configuration {
     pub web: Option<WebSection>,
     /// Records `exec` and `attach` sessions, encrypted with the auditors' public keys. Off by
     /// default. Requires `gateway`. A change closes the unrecorded shells that it would record.
-    /// A recording that has begun keeps its settings.
+    /// It closes a recorded shell if it removes one of its `recipients`, or makes its `mode`
+    /// `required`. Otherwise, a recording that has begun keeps its settings.
     pub recording: Option<RecordingSection>,
     /// Calls a webhook when a sudo role is requested, granted or denied, and when break-glass is
     /// used.
@@ -318,12 +319,9 @@ impl Default for Streams {
 }
 
 impl Streams {
-    /// `None` unless renewals are required.
-    pub(super) fn required_renewal_grace(&self) -> Option<Duration> {
-        let grace = self
-            .renewal_grace
-            .map_or(Duration::from_mins(2), |grace| grace.0);
-        self.require_renewal.then_some(grace)
+    pub(super) fn grace(&self) -> Duration {
+        self.renewal_grace
+            .map_or(Duration::from_mins(2), |grace| grace.0)
     }
 }
 

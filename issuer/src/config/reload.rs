@@ -6,6 +6,8 @@
 //!   may be partially written. After SIGHUP, one read is enough.
 //! - A configuration that is invalid, changes `cluster.id` or introduces a group prefix conflict is
 //!   rejected as a whole, and the old one stays active.
+//! - So is one with a new provider URL or CA, until that provider's keys can be fetched. A typo
+//!   would otherwise close every stream and lock out every user.
 //! - Some keys require a restart. They are logged, and all other changes take effect.
 
 use std::sync::Arc;
@@ -23,7 +25,7 @@ use tokio::task::JoinSet;
 use crate::config::active::{ActiveConfig, SharedConfig};
 use crate::config::sections::signer::SignerConfig;
 use crate::config::{
-    ConfigError, Configuration, InvalidSetting, RuntimeConfig, ServingValidity, expiry,
+    ConfigError, Configuration, InvalidSetting, RuntimeConfig, ServingValidity, at_key, expiry,
 };
 use crate::oidc::jwks::JwksSources;
 
@@ -195,13 +197,16 @@ impl Reloader {
 
         let now = (self.targets.clock)();
         // A rejection is logged once, and again on each SIGHUP. The configuration is retried every
-        // time, because a certificate may have become valid since.
+        // time, because a certificate may have become valid since, or a provider reachable.
         let is_already_logged = self.is_rejected && !is_sighup;
         let digest = match &read_result {
             Ok(configuration) => Some(configuration.digest.clone()),
             Err(error) => error.digest.clone(),
         };
-        let result = read_result.and_then(|new| self.activate(new, is_sighup, now));
+        let result = match read_result {
+            Ok(new) => self.activate(new, is_sighup, now).await,
+            Err(error) => Err(error),
+        };
         self.is_rejected = result.is_err();
         if let Err(error) = result
             && !is_already_logged
@@ -219,7 +224,7 @@ impl Reloader {
     }
 
     /// Activates `new`, unless it is already active.
-    fn activate(
+    async fn activate(
         &mut self,
         new: Configuration,
         is_sighup: bool,
@@ -271,8 +276,7 @@ impl Reloader {
 
         let config = std::panic::catch_unwind(|| RuntimeConfig::new(&effective, now))
             .unwrap_or_else(|_| Err(reject(InvalidSetting::without_key(PANIC_MESSAGE))))?;
-        let jwks = JwksSources::reusing(config.cluster.idps(), &self.targets.config.load().jwks)
-            .map_err(|error| reject(InvalidSetting::new("authentication.jwt", error)))?;
+        let jwks = self.jwks_for(&config).await.map_err(reject)?;
         for problem in &config.ca_problems {
             problem.log();
         }
@@ -304,6 +308,16 @@ impl Reloader {
             );
         }
         Ok(())
+    }
+
+    /// Keeps the keys of the providers that have not changed, and fetches those of the others.
+    async fn jwks_for(&self, config: &RuntimeConfig) -> Result<JwksSources, InvalidSetting> {
+        const KEY: &str = "authentication.jwt";
+        let old = Arc::clone(&self.targets.config.load().jwks);
+
+        let new = JwksSources::reusing(config.cluster.idps(), &old).map_err(at_key(KEY))?;
+        new.fetch_new(&old).await.map_err(at_key(KEY))?;
+        Ok(new)
     }
 
     fn apply(&mut self, config: RuntimeConfig, jwks: JwksSources) {

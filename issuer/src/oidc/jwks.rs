@@ -9,7 +9,7 @@ use std::time::Duration;
 use arc_swap::ArcSwapOption;
 pub(crate) use fetch::supported_scopes;
 pub use fetch::{FetchError, Fetcher, TlsSetupError};
-use futures_util::future::join_all;
+use futures_util::future::{join_all, try_join_all};
 use gatepass_core::token::id_token::{KeySet, KeySets};
 use gatepass_core::token::idp::IdentityProvider;
 use serde_json::{Map, Value};
@@ -52,6 +52,14 @@ struct Source {
     last_attempt: Mutex<Option<FetchAttempt>>,
     is_failing: AtomicBool,
     probe: Probe,
+}
+
+/// An identity provider whose users could not log in.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot fetch the signing keys of the identity provider {issuer}: {cause}")]
+pub(crate) struct KeysUnavailable {
+    issuer: String,
+    cause: String,
 }
 
 /// The keys of all identity providers.
@@ -105,6 +113,16 @@ impl JwksSources {
         Ok(Self {
             sources: idps.into_iter().map(source_for).collect::<Result<_, _>>()?,
         })
+    }
+
+    /// Fetches the keys of each provider that `old` lacks, or has with another CA. The other
+    /// providers are not contacted, so their outage causes no error.
+    pub(crate) async fn fetch_new(&self, old: &Self) -> Result<(), KeysUnavailable> {
+        let is_new = |source: &&Arc<Source>| !old.sources.iter().any(|it| Arc::ptr_eq(it, source));
+        let new_sources = self.sources.iter().filter(is_new);
+
+        try_join_all(new_sources.map(|source| source.fetch_first())).await?;
+        Ok(())
     }
 
     /// Creates sources with preloaded keys. They do not use the network until the cooldown has
@@ -248,6 +266,33 @@ impl Source {
         Some(cache.metadata.get("token_endpoint")?.as_str()?.to_owned())
     }
 
+    /// Unlike [`Self::fetch`], returns a failure instead of logging it.
+    async fn fetch_first(&self) -> Result<(), KeysUnavailable> {
+        let cause = match tokio::time::timeout(REFRESH_TIMEOUT, self.download()).await {
+            Ok(Ok(cache)) if !cache.keys.is_empty() => {
+                self.cache.store(Some(Arc::new(cache)));
+                return Ok(());
+            }
+            Ok(Ok(_)) => "it publishes no usable signing key".to_owned(),
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => format!("no response within {} s", REFRESH_TIMEOUT.as_secs()),
+        };
+
+        let issuer = self.issuer.clone();
+        Err(KeysUnavailable { issuer, cause })
+    }
+
+    async fn download(&self) -> Result<JwksCache, FetchError> {
+        let metadata = self.fetcher.metadata().await?;
+        let keys = self.fetcher.keys(&metadata).await?;
+
+        Ok(JwksCache {
+            keys: Arc::new(keys),
+            metadata,
+            fetched_at: Instant::now(),
+        })
+    }
+
     async fn fetch(&self) -> bool {
         let mut last_attempt = self.last_attempt.lock().await;
         // Another request may have fetched the keys while this one waited for the lock.
@@ -257,13 +302,9 @@ impl Source {
             return attempt.succeeded;
         }
 
-        let fetched = async {
-            let metadata = self.fetcher.metadata().await?;
-            Ok((self.fetcher.keys(&metadata).await?, metadata))
-        };
-        let fetched: Result<_, FetchError> = fetched.await;
+        let fetched = self.download().await;
 
-        let has_keys = fetched.as_ref().is_ok_and(|(keys, _)| !keys.is_empty());
+        let has_keys = fetched.as_ref().is_ok_and(|cache| !cache.keys.is_empty());
         self.is_failing.store(!has_keys, Ordering::Relaxed);
 
         let succeeded = fetched.is_ok();
@@ -273,17 +314,13 @@ impl Source {
         });
 
         match fetched {
-            Ok((keys, metadata)) => {
-                if keys.is_empty() {
+            Ok(cache) => {
+                if !has_keys {
                     tracing::warn!(issuer = %self.issuer, "the identity provider publishes no \
                         usable signing key, so its users cannot log in");
                 }
-                tracing::debug!(issuer = %self.issuer, keys = keys.len(), "fetched keys");
-                self.cache.store(Some(Arc::new(JwksCache {
-                    keys: Arc::new(keys),
-                    metadata,
-                    fetched_at: Instant::now(),
-                })));
+                tracing::debug!(issuer = %self.issuer, keys = cache.keys.len(), "fetched keys");
+                self.cache.store(Some(Arc::new(cache)));
             }
             Err(error) => {
                 tracing::warn!(issuer = %self.issuer, %error, "cannot fetch the identity provider's keys")

@@ -145,6 +145,7 @@ pub(super) async fn record_issuance(
     let identity = approved.identity();
     let sighting = Sighting {
         provider: approved.provider(),
+        mapping: approved.policy().names,
         username: identity.username(),
         uid: identity.uid(),
         groups: identity.groups(),
@@ -279,6 +280,6 @@ fn gateway_authentication(
     let is_exempt_from_renewal = approved.is_workload() || approved.elevation().is_some();
 
     let mut authentication = Authentication::new(certificate_alone, cluster.bearer_tokens);
-    authentication.requires_renewal = cluster.renewal_grace.is_some() && !is_exempt_from_renewal;
+    authentication.requires_renewal = cluster.requires_renewal && !is_exempt_from_renewal;
     Some(authentication)
 }

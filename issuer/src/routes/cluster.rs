@@ -56,7 +56,7 @@ pub(super) async fn discovery(State(app): State<Arc<App>>) -> Json<Discovery> {
 
     let gateway_auth = cluster.has_gateway.then(|| {
         let mut gateway = Authentication::new(true, cluster.bearer_tokens);
-        gateway.requires_renewal = cluster.renewal_grace.is_some();
+        gateway.requires_renewal = cluster.requires_renewal;
         gateway
     });
     let mut discovery = Discovery::new(info, gateway_auth);

@@ -35,8 +35,7 @@ pub(super) async fn renew_everywhere(
     } = apply(&app, &gateway, &context)?;
     let config = Arc::clone(&context.config);
 
-    // Forward the request without any padding that the client has added. A replica that does not
-    // know `earlierSession` refuses it, and rightly counts as missing.
+    // Forward the request without any padding that the client has added.
     drop(context);
     let forwarded = peers::post(LOCAL_PATH, &request);
     let calls = config.peers.call_all(&config.cluster.replicas, &forwarded);
@@ -84,10 +83,12 @@ struct Applied {
 
 fn apply(app: &App, gateway: &Gateway, context: &RequestContext) -> Result<Applied, Problem> {
     let cluster = &context.config.cluster;
-    let grace = cluster
-        .renewal_grace
-        .ok_or_else(|| Problem::new(Code::NotFound, "this gateway does not require renewals"))?;
+    if !cluster.requires_renewal {
+        let detail = "this gateway does not require renewals";
+        return Err(Problem::new(Code::NotFound, detail));
+    }
 
+    let grace = cluster.lifetimes.grace;
     let request = parse(&context.body)?;
 
     let now = (app.clock)();

@@ -170,6 +170,7 @@ impl StatusReporter {
 
         let sighting = Sighting {
             provider: &login.provider,
+            mapping: login.policy.names,
             username: &credential.identity().username,
             uid: &credential.identity().uid,
             groups: &credential.identity().groups,
@@ -182,6 +183,11 @@ impl StatusReporter {
         if is_new {
             self.record_user(&sighting, cluster);
         }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn has_seen(&self, target: &gatepass_api::revocation::Target) -> bool {
+        self.accounts.seen().contains(target)
     }
 
     fn blocks_of(&self, username: &str) -> Vec<String> {

@@ -148,8 +148,8 @@ fn cluster(ca_key: &KeyPair) -> Cluster {
         "claims.?groups.orValue([]) + claims.?roles.orValue('').split(',')",
         "claims",
     );
-    let authenticator = JwtAuthenticator {
-        idp: IdentityProvider {
+    let authenticator = JwtAuthenticator::new(
+        IdentityProvider {
             issuer: IDP.into(),
             clients: vec![
                 client("gatepass", Flow::Browser),
@@ -158,14 +158,14 @@ fn cluster(ca_key: &KeyPair) -> Cluster {
             max_token_age: Duration::from_hours(1),
             certificate_authority: None,
         },
-        mapping: Mapping {
+        Mapping {
             groups: Some(NameSource::Expression(groups.expect("an expression"))),
             ..Mapping::new(NameSource::Claim(PrefixedClaim {
                 claim: "email".into(),
                 prefix: String::new(),
             }))
         },
-    };
+    );
     // Derive the HMAC key from the CA key, which is new in each run. With a fixed key, a gateway
     // token that an earlier run left in the corpus would still be accepted, and be reported as a
     // forgery.
@@ -177,7 +177,7 @@ fn cluster(ca_key: &KeyPair) -> Cluster {
         issuer_ca: None,
         api_server: None,
         has_gateway: true,
-        renewal_grace: None,
+        requires_renewal: false,
         bearer_tokens: Default::default(),
         break_glass: Vec::new(),
         replicas: gatepass_core::cluster::Replicas::default(),
@@ -189,6 +189,7 @@ fn cluster(ca_key: &KeyPair) -> Cluster {
             certificate: Duration::from_secs(LIFETIME_SECONDS.unsigned_abs()),
             cap_at_token_expiry: true,
             session: Duration::from_hours(12),
+            grace: Duration::from_secs(30),
         },
         retired_keys: None,
         hmac_keys: MarkerKeys::new(hmac_key.into_iter().collect()).expect("one key"),

@@ -15,6 +15,7 @@ mod bearer;
 mod break_glass;
 mod certificate;
 mod renewal;
+mod rule_changes;
 mod signing_keys;
 
 use std::collections::BTreeMap;
@@ -29,7 +30,7 @@ use gatepass_api::{Delegation, Marker};
 use serde::{Deserialize, Serialize};
 pub use signing_keys::SigningKeys;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, PolicyDigest};
 use crate::flows::exchange::ApprovedCertificate;
 use crate::policy::scope::{Elevation, Scope, ScopeKind};
 use crate::timestamp::Timestamp;
@@ -91,6 +92,8 @@ pub struct Login {
     pub provider: String,
     /// The OIDC client's ID. Credentials from version 0.9.0 have none.
     pub client: Option<String>,
+    /// The provider's rules and mappings under which the credential was issued.
+    pub policy: PolicyDigest,
     /// Identifies the account at that provider: see [`crate::token::ids::subject_id`].
     pub subject_id: String,
     pub session: String,
@@ -115,6 +118,9 @@ pub struct Login {
 struct GatewayClaims {
     provider: String,
     client: Option<String>,
+    /// A stored credential without a digest counts as issued under the rules that apply when it is
+    /// verified.
+    policy: Option<PolicyDigest>,
     #[serde(flatten)]
     identity: Identity,
     marker: String,
@@ -210,7 +216,7 @@ impl Cluster {
             self.decode_with_mac_key::<GatewayClaims>(MacDomain::GatewayToken, token)?;
 
         let signing_keys = SigningKeys::mac_only(self, marker_key);
-        claims.into_credential(ProofKind::BoundToken, None, signing_keys)
+        claims.into_credential(self, ProofKind::BoundToken, None, signing_keys)
     }
 }
 
@@ -220,6 +226,7 @@ impl GatewayClaims {
         Self {
             provider: approved.provider().to_owned(),
             client: Some(approved.client.clone()),
+            policy: Some(approved.policy()),
             identity: Identity {
                 username: identity.username().to_owned(),
                 uid: identity.uid().to_owned(),
@@ -240,6 +247,7 @@ impl GatewayClaims {
     /// Parses claims that have been verified. `None` if the session marker is malformed.
     fn into_credential(
         self,
+        cluster: &Cluster,
         proof: ProofKind,
         scope: Option<Scope>,
         signing_keys: SigningKeys,
@@ -251,6 +259,9 @@ impl GatewayClaims {
         };
 
         let login = Login {
+            policy: self
+                .policy
+                .unwrap_or_else(|| cluster.policy(&self.provider)),
             provider: self.provider,
             client: self.client,
             subject_id: marker.subject_id().to_owned(),

@@ -13,7 +13,7 @@ use std::time::Duration;
 use gatepass_api::{Delegation, path};
 
 use crate::audit_context::AuditContext;
-use crate::cluster::{Cluster, TrustedKeys};
+use crate::cluster::{Cluster, PolicyDigest, TrustedKeys};
 use crate::encoding::request_body;
 use crate::flows::caller::{Caller, check_not_revoked};
 use crate::policy::mapping::MappedIdentity;
@@ -88,6 +88,7 @@ pub(crate) struct CertificateContents {
 pub struct ApprovedCertificate {
     provider: String,
     pub(crate) client: String,
+    policy: PolicyDigest,
     is_workload: bool,
     identity: MappedIdentity,
     is_bound: bool,
@@ -229,6 +230,7 @@ impl Cluster {
         Ok(ApprovedCertificate {
             provider: caller.id_token.issuer().to_owned(),
             client: caller.id_token.client_id().to_owned(),
+            policy: self.policy(caller.id_token.issuer()),
             issued_at: now,
             claims_time: caller.id_token.claims_time(),
             is_for_gateway: self.has_gateway || scope.is_some(),
@@ -323,6 +325,11 @@ impl ApprovedCertificate {
     /// The URL of the identity provider that authenticated the user.
     pub fn provider(&self) -> &str {
         &self.provider
+    }
+
+    /// The provider's rules and mappings that admitted the user.
+    pub fn policy(&self) -> PolicyDigest {
+        self.policy
     }
 
     /// When the identity provider stated the ID token's claims.

@@ -106,7 +106,9 @@ fn is_routine(reason: &AccessDenied) -> bool {
         AccessDenied::OpenTooLong
             | AccessDenied::LostPermissions
             | AccessDenied::NotRenewed
+            | AccessDenied::RecordingChanged
             | AccessDenied::RecordingRequired
+            | AccessDenied::RulesChanged
     )
 }
 
@@ -157,7 +159,9 @@ mod tests {
             (Denied(AccessDenied::OpenTooLong), routine),
             (Denied(AccessDenied::LostPermissions), routine),
             (Denied(AccessDenied::NotRenewed), routine),
+            (Denied(AccessDenied::RecordingChanged), routine),
             (Denied(AccessDenied::RecordingRequired), routine),
+            (Denied(AccessDenied::RulesChanged), routine),
             (Denied(AccessDenied::SessionExpired), lost_access),
             (Denied(AccessDenied::ProviderRemoved), lost_access),
             (

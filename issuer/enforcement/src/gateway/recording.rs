@@ -42,7 +42,7 @@ use super::open_request::OpenRequest;
 use super::registry::Registration;
 use super::rejection::Rejection;
 use super::response_body::stream_response;
-use super::settings::{Recording, RecordingMode};
+use super::settings::{Recording, RecordingMode, ShellRecording};
 use super::{Gateway, shell_closer, with_review_timeout};
 
 /// The sender of a request that the gateway is about to forward.
@@ -83,7 +83,9 @@ pub(super) async fn start(
     let Some(settings) =
         settings.filter(|settings| settings.applies_to(caller.credential, namespace))
     else {
-        open_request.registration().mark_unrecorded(namespace);
+        let namespace = namespace.map(str::to_owned);
+        let unrecorded = ShellRecording::Off { namespace };
+        open_request.registration().mark_shell(unrecorded);
         return Ok(None);
     };
 
@@ -93,6 +95,8 @@ pub(super) async fn start(
     };
 
     let registration = Arc::clone(open_request.registration());
+    registration.mark_shell(ShellRecording::On(Arc::clone(&settings)));
+
     // Box this future, because it would otherwise increase the size of every request's future.
     let session = Box::pin(RecordedSession::start(
         gateway,

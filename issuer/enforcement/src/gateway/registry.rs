@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use axum::extract::Request;
 use axum::http::HeaderMap;
-use gatepass_core::flows::credential::{AccessDenied, GatewayCredential, Origin};
+use gatepass_core::cluster::Cluster;
+use gatepass_core::flows::credential::{AccessDenied, GatewayCredential, Login, Origin};
 use gatepass_core::timestamp::Timestamp;
 use gatepass_transport::memory::{self, MemoryUse, Stopwatch};
 use gatepass_transport::server::{ConnectionHandle, UserSlot};
@@ -20,7 +21,7 @@ use tokio::time::Instant;
 use super::ending::{self, Action, CloseReason, Stage};
 use super::headers;
 use super::rejection::Rejection;
-use super::settings::Recording;
+use super::settings::{Recording, ShellRecording};
 use crate::activity::OpenPaths;
 
 /// Maximum number of open requests per user. The same limit applies to a user's connections. An IDE
@@ -55,6 +56,8 @@ struct User {
 /// credential.
 struct RequestGroup {
     credential: Arc<GatewayCredential>,
+    /// The latest renewal that applies to these requests.
+    renewal: Option<Box<Login>>,
     requests: Vec<Arc<Registration>>,
 }
 
@@ -70,8 +73,8 @@ pub(super) struct Registration {
     /// The decoded path if the request is long-running: a watch, a followed log, a shell or a
     /// forwarded port.
     pub(super) stream_path: Option<String>,
-    /// See [`Self::mark_unrecorded`].
-    unrecorded_namespace: OnceLock<Option<String>>,
+    /// Set if the request is a shell.
+    recording: OnceLock<ShellRecording>,
     opened_at: Timestamp,
     /// The latest expiry of a renewal that applies to this request, in Unix seconds, or 0.
     renewed_until: AtomicI64,
@@ -155,6 +158,7 @@ impl Registry {
             let requests = Vec::new();
             groups.push(RequestGroup {
                 credential,
+                renewal: None,
                 requests,
             });
             groups.len() - 1
@@ -165,7 +169,7 @@ impl Registry {
             user: Arc::clone(&user),
             connection,
             stream_path,
-            unrecorded_namespace: OnceLock::new(),
+            recording: OnceLock::new(),
             opened_at: now,
             renewed_until: AtomicI64::new(0),
             state: Mutex::new(State {
@@ -190,9 +194,10 @@ impl Registry {
     ) -> usize {
         let user = self.user(renewal);
         let mut count = 0;
-        for group in lock(&user.groups).iter() {
+        for group in lock(&user.groups).iter_mut() {
             if let Some(until) = group.credential.renewed_until(renewal, earlier_session) {
                 count += group.requests.len();
+                group.record_renewal(renewal);
                 for request in &group.requests {
                     request.renew_until(until);
                 }
@@ -203,26 +208,35 @@ impl Registry {
         count
     }
 
-    /// Closes the requests whose session has not renewed in time.
-    pub(super) fn close_unrenewed(&self, grace: Duration, now: Timestamp) {
+    /// Closes the requests whose session has not renewed in time, or not since the rules changed.
+    pub(super) fn close_unrenewed(&self, cluster: &Cluster, now: Timestamp) {
+        let grace = cluster.lifetimes.grace;
         for user in self.active_users() {
-            for request in lock(&user.groups).iter().flat_map(|group| &group.requests) {
-                let renewed_until = request.renewed_until();
-                if let Err(denied) = request.credential.check_renewed(renewed_until, grace, now) {
-                    request.close(CloseReason::Denied(denied));
+            for group in lock(&user.groups).iter() {
+                for request in group.requests.iter().filter(|_| cluster.requires_renewal) {
+                    let until = request.renewed_until();
+                    if let Err(denied) = group.credential.check_renewed(until, grace, now) {
+                        request.close(CloseReason::Denied(denied));
+                    }
+                }
+
+                if let Some(latest) = group.latest_login()
+                    && let Err(denied) = cluster.check_rule_changes(latest, now)
+                {
+                    group.close(&denied);
                 }
             }
         }
     }
 
-    /// Closes the shells that were opened without a recording, and that `recording` applies to.
-    pub(super) fn close_unrecorded(&self, recording: &Recording) {
+    /// Closes the shells that are not recorded as the current settings require.
+    pub(super) fn close_misrecorded(&self, current: Option<&Recording>) {
         for user in self.active_users() {
             for request in lock(&user.groups).iter().flat_map(|group| &group.requests) {
-                if let Some(namespace) = request.unrecorded_namespace.get()
-                    && recording.applies_to(&request.credential, namespace.as_deref())
+                if let Some(recording) = request.recording.get()
+                    && let Err(denied) = recording.check(current, &request.credential)
                 {
-                    request.close(CloseReason::Denied(AccessDenied::RecordingRequired));
+                    request.close(CloseReason::Denied(denied));
                 }
             }
         }
@@ -355,6 +369,19 @@ impl RequestGroup {
             && self.credential == *credential
     }
 
+    /// The login of the credential that expires last, of the requests' own and their renewals.
+    fn latest_login(&self) -> Option<&Login> {
+        self.renewal.as_deref().or(self.credential.login())
+    }
+
+    fn record_renewal(&mut self, renewal: &GatewayCredential) {
+        if let (Some(latest), Some(new)) = (self.latest_login(), renewal.login())
+            && new.not_after >= latest.not_after
+        {
+            self.renewal = Some(Box::new(new.clone()));
+        }
+    }
+
     fn close(&self, denied: &AccessDenied) {
         for request in &self.requests {
             request.close(CloseReason::Denied(denied.clone()));
@@ -405,11 +432,9 @@ impl Registration {
         }
     }
 
-    /// Notes that the request is a shell that is not recorded. `namespace` is `None` if the path
-    /// does not show it.
-    pub(super) fn mark_unrecorded(&self, namespace: Option<&str>) {
-        self.unrecorded_namespace
-            .get_or_init(|| namespace.map(str::to_owned));
+    /// Notes that the request is a shell, so that a reload can change what its recording requires.
+    pub(super) fn mark_shell(&self, recording: ShellRecording) {
+        self.recording.get_or_init(|| recording);
     }
 
     /// Records that the API server has responded. From now on, the request can be stopped only by

@@ -62,10 +62,12 @@ impl From<AccessDenied> for Rejection {
             | AccessDenied::RoleUnavailable
             | AccessDenied::ProviderRemoved
             | AccessDenied::ClientRemoved
+            | AccessDenied::RecordingChanged
             | AccessDenied::RecordingRequired
             | AccessDenied::SessionExpired
             | AccessDenied::LostPermissions
             | AccessDenied::NotRenewed
+            | AccessDenied::RulesChanged
             | AccessDenied::OpenTooLong => Self::unauthorized(denied.message()),
         };
         Self {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use gatepass_core::cluster::Cluster;
-use gatepass_core::flows::credential::{GatewayCredential, Origin};
+use gatepass_core::flows::credential::{AccessDenied, GatewayCredential, Origin};
 use gatepass_recordings::keys::Recipient;
 use gatepass_recordings::storage::Storage;
 use serde::Deserialize;
@@ -48,12 +48,51 @@ impl Recording {
         })
     }
 
+    /// Whether a recording that began with the `original` settings may continue. It must not have a
+    /// recipient who was removed, and must not allow gaps that are now forbidden.
+    fn allows(&self, original: &Self, credential: &GatewayCredential) -> bool {
+        let is_still_listed = |recipient| self.recipients.contains(recipient);
+        let has_become_required = original.mode(credential) == RecordingMode::BestEffort
+            && self.mode(credential) == RecordingMode::Required;
+
+        original.recipients.iter().all(is_still_listed) && !has_become_required
+    }
+
     /// Returns the failure policy for this credential's shells. Break-glass always gets
     /// `BestEffort`, because the outage that it is used for may also affect the storage.
     pub(super) fn mode(&self, credential: &GatewayCredential) -> RecordingMode {
         match credential.origin() {
             Origin::Login(_) => self.mode,
             Origin::Emergency(_) => RecordingMode::BestEffort,
+        }
+    }
+}
+
+/// How a shell has been recorded since it was opened.
+pub(super) enum ShellRecording {
+    /// `namespace` is `None` if the request's path does not show it.
+    Off {
+        namespace: Option<String>,
+    },
+    On(Arc<Recording>),
+}
+
+impl ShellRecording {
+    /// Decides whether the shell may stay open under the `current` settings.
+    pub(super) fn check(
+        &self,
+        current: Option<&Recording>,
+        credential: &GatewayCredential,
+    ) -> Result<(), AccessDenied> {
+        match (self, current) {
+            (Self::Off { namespace }, Some(current))
+                if current.applies_to(credential, namespace.as_deref()) =>
+            {
+                Err(AccessDenied::RecordingRequired)
+            }
+            (Self::Off { .. }, _) => Ok(()),
+            (Self::On(original), Some(current)) if current.allows(original, credential) => Ok(()),
+            (Self::On(_), _) => Err(AccessDenied::RecordingChanged),
         }
     }
 }

@@ -10,7 +10,7 @@ use crate::routes::unreachable_replicas;
 
 /// A problem is only a warning, because this machine may be outside the replicas' network.
 pub(super) async fn check(cluster: &Cluster, now: Timestamp) -> Option<CheckResult> {
-    if cluster.renewal_grace.is_none() || cluster.replicas.addresses.is_empty() {
+    if !cluster.requires_renewal || cluster.replicas.addresses.is_empty() {
         return None;
     }
 

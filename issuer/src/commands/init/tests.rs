@@ -269,7 +269,7 @@ fn escapes_provider_options_in_yaml() {
     ];
     run_init(&dir.path().join("b"), &flags).unwrap();
     let config = RuntimeConfig::load(&dir.path().join("b/issuer.yaml"), NOW).unwrap();
-    let JwtAuthenticator { idp, mapping } = &config.cluster.authenticators[0];
+    let JwtAuthenticator { idp, mapping, .. } = &config.cluster.authenticators[0];
     assert_eq!(idp.clients.len(), 1);
     assert_eq!(idp.clients[0].id, id);
     assert_eq!(mapping.username.prefix(), Some("a\"b:"));

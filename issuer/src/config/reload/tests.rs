@@ -14,6 +14,7 @@ use crate::ca::pki;
 use crate::cli::{Cli, Command};
 use crate::commands::check::keys::check_expiries;
 use crate::commands::init;
+use crate::oidc::jwks::tests::FakeProvider;
 
 const NOW: Timestamp = Timestamp::from_unix(1_790_000_000);
 const DAY: i64 = 24 * 3600;
@@ -162,16 +163,20 @@ async fn rejects_invalid_config_until_fixed() {
 /// not block reloads.
 #[tokio::test]
 async fn rejects_only_new_group_prefix_conflicts() {
-    let second_provider = "  - issuer: {url: https://other.test, audiences: [gatepass]}\n    \
-        claimMappings:\n      username: {claim: sub, prefix: 'other:'}\n      groups: {claim: \
-        groups, prefix: ''}\n\n# Signs client";
+    let provider = FakeProvider::start().await;
+    let second_provider = format!(
+        "  - issuer:\n      url: {}\n      audiences: [gatepass]\n    claimMappings:\n      \
+         username: {{claim: sub, prefix: 'other:'}}\n      groups: {{claim: groups, prefix: \
+         ''}}\n\n# Signs client",
+        url_and_ca(provider.idp.issuer(), &provider.ca)
+    );
     let mut fixture = Fixture::new();
     fixture.replace(
         "username: {",
         "groups: {claim: groups, prefix: ''}\n      username: {",
     );
     fixture.settle().await;
-    fixture.replace("\n# Signs client", second_provider);
+    fixture.replace("\n# Signs client", &second_provider);
     fixture.replace("ttl: 10m", "ttl: 5m");
     fixture.settle().await;
     assert_eq!((fixture.ttl(), fixture.status().refused), (600, true));
@@ -277,29 +282,89 @@ async fn applies_config_once_certificate_is_valid() {
     assert_eq!((fixture.ttl(), fixture.status().refused), (300, false));
 }
 
-#[tokio::test]
-async fn prefetches_keys_of_new_provider() {
-    let provider = crate::oidc::jwks::tests::FakeProvider::start().await;
+/// The lines of `issuer.yaml` that follow a provider's `url:`.
+fn url_and_ca(url: &str, ca: &str) -> String {
+    format!("{url:?}\n      certificateAuthority: {ca:?}")
+}
+
+/// An issuer that has reloaded to trust `provider`.
+async fn trusting(provider: &FakeProvider) -> Fixture {
     let mut fixture = Fixture::new();
-    let ca: String = provider
-        .ca
-        .lines()
-        .map(|line| format!("\n        {line}"))
-        .collect();
-    let url = provider.idp.issuer();
-    fixture.replace(
-        "\"https://idp.test\"",
-        &format!("{url}\n      certificateAuthority: |{ca}"),
-    );
-    assert_eq!(fixture.reloader.read_once(true).await, POLL_INTERVAL);
-    let jwks = Arc::clone(&fixture.reloader.targets.config.load().jwks);
-    let keys_fetched = async {
-        while !jwks.providers_without_keys().is_empty() {
-            tokio::task::yield_now().await;
-        }
-    };
-    let result = tokio::time::timeout(Duration::from_secs(30), keys_fetched).await;
-    assert!(result.is_ok() && !fixture.status().refused);
+    let entry = url_and_ca(provider.idp.issuer(), &provider.ca);
+    fixture.replace("\"https://idp.test\"", &entry);
+    fixture.settle().await;
+    assert!(!fixture.status().refused);
+    fixture
+}
+
+#[tokio::test]
+async fn has_the_keys_of_a_new_provider_when_it_becomes_active() {
+    let provider = FakeProvider::start().await;
+
+    let fixture = trusting(&provider).await;
+
+    let active = fixture.reloader.targets.config.load();
+    assert!(active.cluster.providers().eq([provider.idp.issuer()]));
+    assert!(active.jwks.providers_without_keys().is_empty());
+}
+
+#[tokio::test]
+async fn rejects_a_wrong_provider_url_or_ca() {
+    let (provider, other) = (FakeProvider::start().await, FakeProvider::start().await);
+    let (url, ca) = (provider.idp.issuer(), &provider.ca);
+
+    for (mistake, cause) in [
+        (url_and_ca(&format!("{url}/"), ca), "must match it exactly"),
+        (url_and_ca(&format!("{url}/typo"), ca), "HTTP 404"),
+        (url_and_ca(url, &other.ca), "certificate"),
+    ] {
+        let mut fixture = trusting(&provider).await;
+        fixture.replace(&url_and_ca(url, ca), &mistake);
+        fixture.replace("ttl: 10m", "ttl: 5m");
+
+        fixture.settle().await;
+
+        assert_eq!((fixture.ttl(), fixture.status().refused), (600, true));
+        let new = Configuration::read(&fixture.path("issuer.yaml")).unwrap();
+        let error = fixture
+            .reloader
+            .activate(new, false, NOW)
+            .await
+            .unwrap_err();
+        assert!(error.to_string().contains(cause), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn accepts_a_new_provider_once_it_has_keys() {
+    let provider = FakeProvider::start().await;
+    let mut fixture = Fixture::new();
+    let entry = url_and_ca(provider.idp.issuer(), &provider.ca);
+    fixture.replace("\"https://idp.test\"", &entry);
+
+    for (status, keys, is_refused) in [
+        (503, provider.idp.jwks(), true),
+        (200, serde_json::json!({"keys": []}), true),
+        (200, provider.idp.jwks(), false),
+    ] {
+        provider.respond_with("/jwks", status, None, &keys.to_string());
+        fixture.settle().await;
+        assert_eq!(fixture.status().refused, is_refused, "{status} {keys}");
+    }
+}
+
+/// An operator must be able to add a break-glass kit during an outage.
+#[tokio::test]
+async fn outage_of_an_unchanged_provider_does_not_prevent_a_reload() {
+    let provider = FakeProvider::start().await;
+    let fixture = trusting(&provider).await;
+    provider.respond_with("/jwks", 503, None, "");
+    let mut restarted = Fixture::load(fixture.dir, "issuer.yaml");
+
+    restarted.replace("ttl: 10m", "ttl: 5m");
+    restarted.settle().await;
+
+    assert_eq!((restarted.ttl(), restarted.status().refused), (300, false));
 }
 
 #[tokio::test]

@@ -56,12 +56,10 @@ enum KitError {
     NotForFleet(String),
 }
 
-/// Verifies the kits. `url` is the issuer's own URL.
-pub(in crate::config) fn verify_kits(
+pub(in crate::config) fn require_gateway(
     entries: &[BreakGlassKit],
-    url: &str,
     has_gateway: bool,
-) -> Result<Vec<Kit>, InvalidSetting> {
+) -> Result<(), InvalidSetting> {
     if !entries.is_empty() && !has_gateway {
         return Err(InvalidSetting::new(
             "breakGlass",
@@ -69,6 +67,14 @@ pub(in crate::config) fn verify_kits(
              trust the kit: see docs/direct-mode.md#4-set-up-break-glass",
         ));
     }
+    Ok(())
+}
+
+/// Verifies the kits. `url` is the issuer's own URL.
+pub(in crate::config) fn verify_kits(
+    entries: &[BreakGlassKit],
+    url: &str,
+) -> Result<Vec<Kit>, InvalidSetting> {
     let verify = |(position, entry): (usize, &BreakGlassKit)| {
         entry
             .verify(url)
@@ -178,12 +184,9 @@ mod tests {
             entry(API_SERVER, Some(THIS_ISSUER), None),
             entry(API_SERVER, None, Some(THIS_ISSUER)),
         ];
-        assert_eq!(verify_kits(&entries, THIS_ISSUER, true).unwrap().len(), 4);
+        assert_eq!(verify_kits(&entries, THIS_ISSUER).unwrap().len(), 4);
         assert_eq!(
-            verify_kits(&entries, THIS_ISSUER, false)
-                .unwrap_err()
-                .key
-                .unwrap(),
+            require_gateway(&entries, false).unwrap_err().key.unwrap(),
             "breakGlass"
         );
     }
@@ -234,10 +237,7 @@ mod tests {
                 Err(KitError::OtherIssuer { issuer, .. }) if issuer == OTHER_ISSUER
             ));
             assert_eq!(
-                verify_kits(&[entry], THIS_ISSUER, true)
-                    .unwrap_err()
-                    .key
-                    .unwrap(),
+                verify_kits(&[entry], THIS_ISSUER).unwrap_err().key.unwrap(),
                 "breakGlass[0]"
             );
         }

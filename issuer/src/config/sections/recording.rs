@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use gatepass_enforcement::gateway::{Only, Recording, RecordingMode};
 use gatepass_recordings::keys::Recipient;
-use gatepass_recordings::storage::Storage;
+use gatepass_recordings::storage::{Location, Storage};
 use serde::Deserialize;
 
 use crate::config::{InvalidSetting, at_key};
@@ -41,6 +41,23 @@ impl RecordingSection {
         directory: &Path,
         has_gateway: bool,
     ) -> Result<Arc<Recording>, InvalidSetting> {
+        let (location, recipients, max_size) = self.check(has_gateway)?;
+
+        Ok(Arc::new(Recording {
+            storage: Storage::open(&location, directory).map_err(at_key("recording.storage"))?,
+            recipients,
+            max_size,
+            only: self.only.clone(),
+            mode: self.mode,
+        }))
+    }
+
+    /// Validates the section without opening the storage. Returns the storage's location, the
+    /// recipients and the maximum size.
+    pub(in crate::config) fn check(
+        &self,
+        has_gateway: bool,
+    ) -> Result<(Location, Vec<Recipient>, u64), InvalidSetting> {
         if !has_gateway {
             return Err(InvalidSetting::new(
                 "recording",
@@ -64,13 +81,7 @@ impl RecordingSection {
             })?;
 
         let location = self.storage.parse().map_err(at_key("recording.storage"))?;
-        Ok(Arc::new(Recording {
-            storage: Storage::open(&location, directory).map_err(at_key("recording.storage"))?,
-            recipients,
-            max_size,
-            only: self.only.clone(),
-            mode: self.mode,
-        }))
+        Ok((location, recipients, max_size))
     }
 }
 

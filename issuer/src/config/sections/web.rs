@@ -36,12 +36,11 @@ pub struct Web {
 }
 
 impl WebSection {
-    /// Relative paths are resolved against `directory`, which contains the configuration file.
-    pub(in crate::config) fn build(
+    /// Selects the provider and the client for browser logins.
+    pub(in crate::config) fn browser_auth(
         &self,
         authenticators: &[JwtAuthenticator],
-        directory: &Path,
-    ) -> Result<(BrowserAuth, Web), InvalidSetting> {
+    ) -> Result<BrowserAuth, InvalidSetting> {
         let is_selected = |authenticator: &JwtAuthenticator| {
             self.identity_provider
                 .as_ref()
@@ -74,13 +73,28 @@ impl WebSection {
         client
             .parameters
             .retain(|name, value| !asks_for_refresh_token(name, value));
+        authenticator.idp.clients = vec![client];
 
+        Ok(BrowserAuth {
+            provider,
+            authenticator,
+        })
+    }
+
+    /// Relative paths are resolved against `directory`, which contains the configuration file.
+    pub(in crate::config) fn build(
+        &self,
+        authenticators: &[JwtAuthenticator],
+        directory: &Path,
+    ) -> Result<(BrowserAuth, Web), InvalidSetting> {
+        let mut browser_auth = self.browser_auth(authenticators)?;
+
+        let client = &mut browser_auth.authenticator.idp.clients[0];
         let secret = self
             .client_secret_file
             .as_ref()
             .map(|file| file.text.trim().to_owned());
         let client_secret = secret.or(client.public_secret.take()).map(Token::new);
-        authenticator.idp.clients = vec![client];
 
         let headlamp = self.headlamp.as_ref().map(|path| {
             let path = directory.join(path);
@@ -89,10 +103,7 @@ impl WebSection {
             })
         });
         Ok((
-            BrowserAuth {
-                provider,
-                authenticator,
-            },
+            browser_auth,
             Web {
                 headlamp: headlamp.transpose()?,
                 client_secret,

@@ -17,6 +17,7 @@ mod queued_input;
 mod recording;
 mod records;
 mod refusals;
+mod reloadable_keys;
 mod reloads;
 mod renewals;
 mod revocations;

@@ -45,6 +45,14 @@ pub enum AccessDenied {
     /// A reload has turned on recording for a shell that was already open.
     #[error("this shell must now be recorded; open a new one")]
     RecordingRequired,
+    /// A reload has changed who may read the recording of an open shell, or has made it mandatory.
+    #[error("the settings for recording this shell have changed; open a new one")]
+    RecordingChanged,
+    /// See [`Cluster::check_rule_changes`].
+    #[error(
+        "your credential has expired, and the issuer's login rules have changed since it was issued"
+    )]
+    RulesChanged,
     #[error("your session has expired; log in again")]
     SessionExpired,
     /// See [`GatewayCredential::has_lost_permissions`].
@@ -80,7 +88,9 @@ impl AccessDenied {
     /// What the request's client is told: the reason, and the next step if the reason has none.
     pub fn message(&self) -> String {
         let next_step = match self {
-            Self::LostPermissions | Self::OpenTooLong => "Check its effect before you repeat it",
+            Self::LostPermissions | Self::OpenTooLong | Self::RulesChanged => {
+                "Check its effect before you repeat it"
+            }
             Self::NotRenewed => "To find the cause, run `kubectl gatepass doctor`",
             _ => return self.reason(),
         };
@@ -105,6 +115,8 @@ impl AccessDenied {
             | Self::BrowsersDisabled
             | Self::ProviderRemoved
             | Self::ClientRemoved
+            | Self::RulesChanged
+            | Self::RecordingChanged
             | Self::RecordingRequired => "no-longer-trusted",
             Self::RevocationsUnknown(_) => "revocations-unavailable",
         }
@@ -204,7 +216,7 @@ impl Cluster {
             return Err(AccessDenied::ProviderRemoved);
         }
         if let Some(client) = &login.client
-            && !self.has_client(&login.provider, client)
+            && self.client(&login.provider, client).is_none()
         {
             return Err(AccessDenied::ClientRemoved);
         }

@@ -79,6 +79,6 @@ impl Cluster {
             is_signed_by(key, message.as_bytes(), &signature)
         })?;
 
-        claims.into_credential(ProofKind::BearerToken, scope, signing_keys)
+        claims.into_credential(self, ProofKind::BearerToken, scope, signing_keys)
     }
 }

@@ -18,7 +18,7 @@ use x509_parser::prelude::FromDer as _;
 use x509_parser::x509::SubjectPublicKeyInfo;
 
 use super::{CredentialError, GatewayClaims, GatewayCredential, Identity, ProofKind, SigningKeys};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, PolicyDigest};
 use crate::flows::exchange::ApprovedCertificate;
 use crate::policy::scope::Scope;
 use crate::timestamp::Timestamp;
@@ -40,6 +40,7 @@ pub const PLACEHOLDER_NAME: &str = "gatepass:lent";
 struct IssuanceContext {
     provider: String,
     client: Option<String>,
+    policy: Option<PolicyDigest>,
     bound: bool,
     is_workload: bool,
     extra: BTreeMap<String, Vec<String>>,
@@ -140,6 +141,7 @@ impl Cluster {
         let claims = GatewayClaims {
             provider: context.provider,
             client: context.client,
+            policy: context.policy,
             identity: Identity {
                 username: subject.username.to_owned(),
                 uid: subject.uid.to_owned(),
@@ -155,7 +157,7 @@ impl Cluster {
             claims_time: context.claims_time,
             key: key_id(&certificate.public_key().subject_public_key.data),
         };
-        claims.into_credential(proof, context.scope, signing_keys)
+        claims.into_credential(self, proof, context.scope, signing_keys)
     }
 }
 
@@ -170,6 +172,7 @@ impl ApprovedCertificate {
         let context = IssuanceContext {
             provider: self.provider().to_owned(),
             client: Some(self.client.clone()),
+            policy: Some(self.policy()),
             bound: self.is_bound(),
             is_workload: self.is_workload(),
             extra: self.identity().extra().clone(),

@@ -39,18 +39,18 @@ async fn run_check_with(
         flows: vec![Flow::Browser],
         binding: Binding::Required,
     };
-    let mut authenticator = JwtAuthenticator {
-        idp: IdentityProvider {
+    let mut authenticator = JwtAuthenticator::new(
+        IdentityProvider {
             issuer: issuer.to_owned(),
             clients: vec![client],
             max_token_age: Duration::from_secs(600),
             certificate_authority: Some(provider.ca.clone()),
         },
-        mapping: Mapping {
+        Mapping {
             groups: Some(claim_source("groups")),
             ..Mapping::new(claim_source("preferred_username"))
         },
-    };
+    );
     configure(&mut authenticator);
 
     let results = check("jwt[0]".into(), &authenticator).await;

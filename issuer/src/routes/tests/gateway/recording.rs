@@ -14,6 +14,12 @@ const KUBELET_RUN: &str = "/api/v1/nodes/one/proxy/run/shop/web/app";
 const WEBSOCKET: (&str, &str) = ("upgrade", "websocket");
 const SPDY: (&str, &str) = ("upgrade", "SPDY/3.1");
 
+/// The public keys of two auditors.
+pub(super) const LEAVER: &str =
+    "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIPmWXqeYlx+4/XhQyackRuQc768ApC7XMlvwQMVSx07Q";
+pub(super) const SUCCESSOR: &str =
+    "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAILXlqbglrufe8uHCJlLbfhn3cKfVw1U57BU6eq+n+VKD";
+
 /// A temporary directory that contains the decryption key in `key` and the recordings in `store`.
 pub(super) struct Recordings(tempfile::TempDir);
 

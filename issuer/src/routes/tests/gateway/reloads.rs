@@ -2,7 +2,7 @@
 
 use gatepass_core::flows::credential::{AccessDenied, BreakGlassError, CredentialError};
 
-use super::recording::Recordings;
+use super::recording::{LEAVER, Recordings, SUCCESSOR};
 use super::*;
 
 const WATCH: &str = "/api/v1/pods?watch=1";
@@ -146,12 +146,21 @@ async fn new_recording_closes_only_the_shells_that_it_applies_to() {
 }
 
 #[tokio::test]
-async fn changed_recording_leaves_a_recorded_shell_open() {
-    let fixture = GatewayFixture::new().await;
-    let _before = Recordings::enable(&fixture, &json!({"only": {"namespaces": ["shop"]}}));
-    let shell = fixture.open(SHELL).await;
+async fn recorded_shell_is_closed_only_if_one_of_its_recipients_is_removed() {
+    for (recipients, is_closed) in [
+        (json!([format!("{LEAVER} with a comment")]), false),
+        (json!([SUCCESSOR, LEAVER]), false),
+        (json!([SUCCESSOR]), true),
+    ] {
+        let fixture = GatewayFixture::new().await;
+        let before = json!({"recipients": [LEAVER], "only": {"namespaces": ["shop"]}});
+        let _before = Recordings::enable(&fixture, &before);
+        let shell = fixture.open(SHELL).await;
 
-    let _after = Recordings::enable(&fixture, &json!({}));
+        let _after = Recordings::enable(&fixture, &json!({"recipients": recipients}));
 
-    assert_eq!(fixture.close_reason(shell).await, Value::Null);
+        let expected = is_closed.then(|| AccessDenied::RecordingChanged.message());
+        let reason = fixture.close_reason(shell).await;
+        assert_eq!(reason, json!(expected), "{recipients}");
+    }
 }

@@ -2,6 +2,7 @@
 //! the grace period is 30 s.
 
 use gatepass_api::revocation::RevocationSpec;
+use gatepass_core::flows::credential::AccessDenied;
 use gatepass_core::policy::revocation::ValidRevocation;
 
 use super::audit_outages::Disk;
@@ -135,6 +136,13 @@ impl Watch {
             issuer, gateway, ..
         } = &self.fixture;
         issuer.app.bridge_outages(gateway).await;
+    }
+
+    /// Reloads the configuration with a new rule, which admits Alice.
+    fn add_rule(&self) {
+        let rule = "    claimValidationRules: [{expression: has(claims.sub)}]\n    claimMappings:";
+        let issuer = &self.fixture.issuer;
+        issuer.reload(|yaml| yaml.replace("    claimMappings:", rule));
     }
 
     fn revoke(&self, target: Value) {
@@ -415,4 +423,67 @@ async fn provider_is_probed_only_for_a_late_request() {
         assert!(watch.is_open_at(seconds));
         assert_eq!(watch.fixture.gateway.awaited_providers().len(), count);
     }
+}
+
+#[tokio::test]
+async fn renewal_under_new_rules_keeps_request_open() {
+    let mut watch = Watch::open().await;
+    watch.add_rule();
+
+    let token = watch.token_at(500).await;
+    for token in [&token, &watch.fixture.gateway_token] {
+        assert_eq!(watch.present(PATHS[0], token).await.0, 200);
+    }
+
+    assert!(watch.is_open_at(1129));
+}
+
+/// The token comes from a replica that has not reloaded yet.
+#[tokio::test]
+async fn renewal_under_old_rules_keeps_request_open_until_it_expires() {
+    let mut watch = Watch::open().await;
+    let token = watch.token_at(500).await;
+    watch.add_rule();
+
+    assert_eq!(watch.present(PATHS[0], &token).await.0, 200);
+
+    assert!(watch.is_open_at(1129));
+}
+
+#[tokio::test]
+async fn outage_keeps_request_open_only_if_the_current_rules_have_admitted_its_user() {
+    for is_admitted in [true, false] {
+        let (mut watch, _) = Watch::open_with_provider(503).await;
+        let before = watch.token_at(100).await;
+        watch.add_rule();
+        let after = watch.token_at(100).await;
+        let token = if is_admitted { after } else { before };
+        assert_eq!(watch.present(PATHS[0], &token).await.0, 200);
+
+        watch.bridge_outages_at(720).await;
+
+        assert!(watch.is_open_at(729));
+        assert_eq!(watch.is_open_at(730), is_admitted);
+    }
+}
+
+#[tokio::test]
+async fn new_rules_close_a_request_that_is_opened_later_with_an_old_token() {
+    let off = "gateway: {streams: {requireRenewal: false}}\n";
+    let mut watch = Watch::open_with(|yaml| yaml + off).await;
+    watch.add_rule();
+    let request = Request::get("/api/v1/pods?watch=1");
+    watch.response = watch.fixture.start_request(request, &[]).await;
+
+    assert!(watch.is_open_at(719));
+    watch.is_open_at(720);
+    watch.is_open_at(0);
+    drop(watch.response);
+
+    let record = watch.fixture.take_records().await.pop().unwrap();
+    assert_eq!(record["closed"]["reason"], "no-longer-trusted");
+    assert_eq!(
+        record["closed"]["message"],
+        AccessDenied::RulesChanged.message()
+    );
 }

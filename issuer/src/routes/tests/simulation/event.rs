@@ -62,6 +62,19 @@ pub(super) struct Machine(pub(super) User, pub(super) Device);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Replica(pub(super) ClusterName, pub(super) usize);
 
+/// The rules and mappings of the first provider.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Policy {
+    #[default]
+    Original,
+    RefusesAnn,
+    PrefixesGroups,
+}
+
+impl Policy {
+    pub(super) const ALL: [Self; 3] = [Self::Original, Self::RefusesAnn, Self::PrefixesGroups];
+}
+
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Selection {
     Only(ClusterName),
@@ -122,6 +135,8 @@ pub(super) enum Event {
     DeleteBlocks(Target, Selection),
     /// Sets `blockIssuance` to false in the target's blocks.
     EditBlocks(Target, Selection),
+    Reload(Replica, Policy),
+    /// The replica keeps the configuration that it has loaded last.
     Restart(Replica),
     CutOff(Replica),
     Reconnect(Replica),
@@ -194,6 +209,7 @@ impl fmt::Display for Event {
             Self::EditBlocks(target, selection) => {
                 write!(f, "the blocks of {target} become revocations {selection}")
             }
+            Self::Reload(replica, policy) => write!(f, "{replica} loads the policy {policy:?}"),
             Self::Restart(replica) => write!(f, "{replica} restarts"),
             Self::CutOff(replica) => write!(f, "{replica} can no longer read revocations"),
             Self::Reconnect(replica) => write!(f, "{replica} can read revocations again"),

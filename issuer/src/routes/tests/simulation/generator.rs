@@ -7,7 +7,8 @@ use proptest::strategy::Union;
 use proptest_state_machine::ReferenceStateMachine;
 
 use super::event::{
-    ClusterName, Device, ENDLESS, Event, Incident, Machine, Replica, Selection, Target, User,
+    ClusterName, Device, ENDLESS, Event, Incident, Machine, Policy, Replica, Selection, Target,
+    User,
 };
 
 /// The durations of revocations, in seconds.
@@ -35,6 +36,7 @@ struct Themes {
     restarts: bool,
     outages: bool,
     incidents: bool,
+    reloads: bool,
 }
 
 impl ReferenceStateMachine for Generator {
@@ -42,19 +44,30 @@ impl ReferenceStateMachine for Generator {
     type Transition = Event;
 
     fn init_state() -> BoxedStrategy<Self> {
-        let generator = |[names, streams, other_targets, restarts, outages, incidents]: [bool;
-                             6]| Self {
-            themes: Themes {
-                names: names || !streams,
+        let generator = |themes: [bool; 7]| {
+            let [
+                names,
                 streams,
                 other_targets,
                 restarts,
                 outages,
                 incidents,
-            },
-            events: Vec::new(),
+                reloads,
+            ] = themes;
+            Self {
+                themes: Themes {
+                    names: names || !streams,
+                    streams,
+                    other_targets,
+                    restarts,
+                    outages,
+                    incidents,
+                    reloads,
+                },
+                events: Vec::new(),
+            }
         };
-        any::<[bool; 6]>().prop_map(generator).no_shrink().boxed()
+        any::<[bool; 7]>().prop_map(generator).no_shrink().boxed()
     }
 
     fn transitions(state: &Self) -> BoxedStrategy<Event> {
@@ -136,11 +149,16 @@ impl Generator {
             restarts,
             outages,
             incidents,
+            reloads,
         } = self.themes;
         let [names, streams, other_targets, restarts, outages, incidents] =
             [names, streams, other_targets, restarts, outages, incidents].map(u32::from);
         let start_incident = (client.clone(), incident())
             .prop_map(|((_, replica), incident)| Event::StartIncident(replica, incident));
+        let reloads = u32::from(reloads);
+        let reload = (client.clone(), select(&Policy::ALL[..]))
+            .prop_map(|((_, replica), policy)| Event::Reload(replica, policy));
+        let group = select(&GROUPS[..]).prop_map(Target::Group).boxed();
         let mut choices = vec![
             (6, log_in(user()).boxed()),
             (4 * streams, by_client(Event::HandOver)),
@@ -165,6 +183,9 @@ impl Generator {
                 command(any_target.boxed(), Event::Revoke),
             ),
             (2 * outages * names, Just(Event::Retry).boxed()),
+            (4 * reloads, reload.boxed()),
+            (2 * reloads, command(group, Event::Block)),
+            (2 * reloads, Just(Event::Wait(660)).boxed()),
             (4 * restarts, at_replica(Event::Restart)),
             (4 * outages, at_replica(Event::CutOff)),
             (4 * incidents, start_incident.boxed()),
@@ -178,6 +199,10 @@ impl Generator {
             self.events.last()
         {
             choices.push((25, log_in(Just(*user).boxed()).boxed()));
+        }
+        if let Some(Event::Reload(Replica(cluster, index), policy)) = self.events.last() {
+            let other = Replica(*cluster, 1 - index);
+            choices.push((40, Just(Event::Reload(other, *policy)).boxed()));
         }
         let repeats = self.earlier(|event| match event {
             Event::Block(target, selection, SHORT) => Some(Event::Block(target, selection, LONG)),

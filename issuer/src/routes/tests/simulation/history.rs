@@ -236,6 +236,10 @@ impl History {
                     }
                 }
             }
+            Event::Reload(replica, policy) => {
+                self.model.reload(replica, policy);
+                self.world.reload(replica, policy);
+            }
             Event::Restart(replica) => {
                 self.streams.retain(|(stream, _)| stream.replica != replica);
                 self.model.restart(replica);
@@ -300,6 +304,7 @@ impl History {
             .world
             .request_certificate(key, &session.claims, replica)
             .await;
+        let session = &self.model.mapped(session, replica);
         let expected = self.model.refuses_issuance(session, replica);
         self.judge.check(
             "certificate request",
@@ -316,6 +321,7 @@ impl History {
             id,
             cluster: replica.0,
             session: session.clone(),
+            policy: self.model.policy(machine.0, replica),
             issued_at: self.model.now,
         };
         self.credentials.push((credential, token));

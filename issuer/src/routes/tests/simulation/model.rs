@@ -5,12 +5,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{BitAnd, BitOr, Not};
 
-use super::event::{ClusterName, Machine, Replica, User};
+use super::event::{ClusterName, Machine, Policy, Replica, User};
 
 const CERTIFICATE_TTL: i64 = 600;
 const MAX_TOKEN_AGE: i64 = 600;
 const MAX_SESSION_AGE: i64 = 12 * 3600;
 const RENEWAL_GRACE: i64 = 30;
+/// The grace period in the cluster that does not require renewals.
+const DEFAULT_GRACE: i64 = 120;
 const CLOCK_LEEWAY: i64 = 30;
 /// How long a replica may miss a change of the revocations during an incident.
 const MAX_DELAY: i64 = 30;
@@ -54,8 +56,9 @@ pub(super) struct Session {
 pub(super) struct Credential {
     pub(super) id: usize,
     pub(super) cluster: ClusterName,
-    /// The session as it was at issuance.
+    /// The session as it was at issuance, with the mapped groups.
     pub(super) session: Session,
+    pub(super) policy: Policy,
     pub(super) issued_at: i64,
 }
 
@@ -64,6 +67,8 @@ pub(super) struct Stream {
     pub(super) credential: Credential,
     pub(super) replica: Replica,
     renewed_until: i64,
+    /// That of the credential that expires at `renewed_until`.
+    policy: Policy,
     has_lost_permissions: bool,
 }
 
@@ -134,6 +139,7 @@ pub(super) struct Model {
     /// Slow calls to etcd, or a stuck watch cache.
     incidents: BTreeMap<Replica, Outage>,
     restarted_at: BTreeMap<Replica, i64>,
+    policies: BTreeMap<Replica, Policy>,
     /// Deleted revocations, each with the time of its deletion.
     deleted: Vec<(i64, Revocation)>,
     /// The revocations that each replica had when it was last cut off, and that still exist.
@@ -144,7 +150,33 @@ pub(super) struct Model {
 impl Model {
     /// Whether a replica refuses to issue a certificate. *How long access lasts.*
     pub(super) fn refuses_issuance(&self, session: &Session, replica: Replica) -> Truth {
-        self.enforces(session, replica, None) | self.is_too_old(session)
+        self.enforces(session, replica, None)
+            | self.is_too_old(session)
+            | self.breaks_rule(session, replica).into()
+    }
+
+    fn breaks_rule(&self, session: &Session, replica: Replica) -> bool {
+        let user = session.claims.user;
+        user == User::Ann && self.policy(user, replica) == Policy::RefusesAnn
+    }
+
+    /// The policy that a replica has for this user. That of the second provider never changes.
+    pub(super) fn policy(&self, user: User, replica: Replica) -> Policy {
+        let loaded = self.policies.get(&replica).filter(|_| user != User::Kim);
+        loaded.copied().unwrap_or_default()
+    }
+
+    /// The session with the groups that a replica maps its claims to.
+    pub(super) fn mapped(&self, session: &Session, replica: Replica) -> Session {
+        let mut mapped = session.clone();
+        if self.policy(session.claims.user, replica) == Policy::PrefixesGroups {
+            let with_prefix = |group: &&str| match *group {
+                "dev" => "new:dev",
+                _ => "new:oncall",
+            };
+            mapped.claims.groups = session.claims.groups.iter().map(with_prefix).collect();
+        }
+        mapped
     }
 
     /// Whether a replica refuses a new request. *Enforcement.*
@@ -224,7 +256,32 @@ impl Model {
         let is_unrenewed = Truth::from(replica.0 == ClusterName::North)
             & self.is_past(stream.renewed_until + RENEWAL_GRACE);
         let has_expired = self.is_past(credential.session.login_time + MAX_SESSION_AGE);
-        is_denied | is_unrenewed | has_expired | stream.has_lost_permissions.into()
+        is_denied
+            | is_unrenewed
+            | has_expired
+            | stream.has_lost_permissions.into()
+            | self.has_outlasted_its_policy(stream)
+    }
+
+    /// *Closing requests*, in `docs/reference/gateway.md`.
+    fn has_outlasted_its_policy(&self, stream: &Stream) -> Truth {
+        let current = self.policy(stream.credential.session.claims.user, stream.replica);
+        let grace = match stream.replica.0 {
+            ClusterName::North => RENEWAL_GRACE,
+            ClusterName::South => DEFAULT_GRACE,
+        };
+
+        Truth::from(stream.policy != current) & self.is_past(stream.renewed_until + grace)
+    }
+
+    /// Whether `revoke` must fail because the cluster gives no user a group without the prefix.
+    fn misses_prefix(&self, cluster: ClusterName) -> Truth {
+        let has_prefix = |replica| self.policies.get(&replica) == Some(&Policy::PrefixesGroups);
+        match cluster.replicas().map(has_prefix) {
+            [true, true] => Yes,
+            [false, false] => No,
+            _ => Maybe,
+        }
     }
 
     /// Whether a logout fails, because the replica cannot store it.
@@ -470,8 +527,8 @@ impl Model {
             .blocks_of(replica.0, session.claims.name)
             .next()
             .is_some();
-        let is_noted =
-            is_name_blocked && self.is_connected(replica) && self.is_too_old(session) == No;
+        let is_admitted = self.is_too_old(session) == No && !self.breaks_rule(session, replica);
+        let is_noted = is_name_blocked && self.is_connected(replica) && is_admitted;
         self.see(replica, &session.claims, is_issued || is_noted);
     }
 
@@ -503,6 +560,9 @@ impl Model {
         let mut fails = Truth::from(clusters != command.clusters);
         if !clusters.iter().all(|cluster| self.is_prompt(*cluster)) {
             fails = fails | Maybe;
+        }
+        if let Revoked::Group(_) = command.target {
+            fails = fails | any(clusters.iter().map(|it| self.misses_prefix(*it)));
         }
         let mut accounts = vec![Accounts::default(); clusters.len()];
         let mut reported = command.accounts;
@@ -616,6 +676,10 @@ impl Model {
         }
     }
 
+    pub(super) fn reload(&mut self, replica: Replica, policy: Policy) {
+        self.policies.insert(replica, policy);
+    }
+
     pub(super) fn start_incident(&mut self, replica: Replica) {
         self.incidents.insert(replica, Outage::Since(self.now));
     }
@@ -680,6 +744,7 @@ impl Stream {
     pub(super) fn new(credential: Credential, replica: Replica) -> Self {
         Self {
             renewed_until: credential.expires_at(),
+            policy: credential.policy,
             has_lost_permissions: false,
             credential,
             replica,
@@ -705,8 +770,8 @@ impl Stream {
         let own = &self.credential.session;
         let applies = own.login_time == session.login_time
             && renewal.session.claims.grants_all_of(&own.claims);
-        if applies {
-            self.renewed_until = self.renewed_until.max(renewal.expires_at());
+        if applies && renewal.expires_at() >= self.renewed_until {
+            (self.renewed_until, self.policy) = (renewal.expires_at(), renewal.policy);
         }
         applies
     }

@@ -3,6 +3,7 @@
 use super::event::ClusterName::*;
 use super::event::Device::*;
 use super::event::Event::{self, *};
+use super::event::Policy::*;
 use super::event::Selection::*;
 use super::event::Target::*;
 use super::event::User::*;
@@ -252,5 +253,41 @@ fn lifting_an_expired_block_keeps_a_later_revocation() {
         Revoke(Name("idp:ann"), Only(North), LONG),
         Unrevoke(Name("idp:ann"), Only(North)),
         LogIn(DESKTOP, NORTH),
+    ]);
+}
+
+#[test]
+fn new_rule_closes_a_stream_that_is_not_renewed() {
+    replay(&[
+        LogIn(LAPTOP, SOUTH),
+        Reload(SOUTH, RefusesAnn),
+        OpenStream(LAPTOP, SOUTH),
+        Wait(660),
+        Wait(70),
+    ]);
+}
+
+#[test]
+fn credential_from_a_replica_that_reloads_later_counts_as_old() {
+    replay(&[
+        Reload(SOUTH, RefusesAnn),
+        Wait(400),
+        LogIn(LAPTOP, Replica(South, 1)),
+        Reload(Replica(South, 1), RefusesAnn),
+        OpenStream(LAPTOP, SOUTH),
+        Wait(660),
+        Wait(70),
+    ]);
+}
+
+#[test]
+fn block_of_a_group_fails_after_the_group_gets_a_prefix() {
+    replay(&[
+        Join(Ann, "dev"),
+        LogIn(LAPTOP, NORTH),
+        Reload(NORTH, PrefixesGroups),
+        Reload(Replica(North, 1), PrefixesGroups),
+        OpenStream(LAPTOP, Replica(North, 1)),
+        Block(Group("dev"), Only(North), LONG),
     ]);
 }

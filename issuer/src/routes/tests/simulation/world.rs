@@ -35,7 +35,7 @@ use tokio::task::{JoinSet, yield_now};
 use tokio::time::{Instant, sleep};
 use tower::ServiceExt as _;
 
-use super::event::{ClusterName, ENDLESS, Incident, Replica, User};
+use super::event::{ClusterName, ENDLESS, Incident, Policy, Replica, User};
 use super::model::{Claims, Command};
 use crate::accounts::{AccountRecord, Accounts};
 use crate::app::App;
@@ -53,7 +53,8 @@ const RESYNC_TIME: i64 = 5;
 const SLOW_RESYNC_TIME: i64 = 45;
 
 /// All histories share the configurations and the audit log's thread, which are slow to create.
-static CONFIGS: LazyLock<[Arc<ActiveConfig>; 2]> = LazyLock::new(|| {
+/// There is one configuration for each cluster and policy.
+static CONFIGS: LazyLock<[[Arc<ActiveConfig>; 3]; 2]> = LazyLock::new(|| {
     [
         "{streams: {renewalGrace: 30s}}",
         "{streams: {requireRenewal: false}}",
@@ -64,11 +65,30 @@ static CONFIGS: LazyLock<[Arc<ActiveConfig>; 2]> = LazyLock::new(|| {
                 .replace("claimMappings:", "claimMappings:\n      uid: {claim: oid}");
             format!("{yaml}gateway: {gateway}\n")
         });
-        issuer.app.config.load_full()
+        Policy::ALL.map(|policy| {
+            issuer.reload(|yaml| with_policy(yaml, policy));
+            issuer.app.config.load_full()
+        })
     })
 });
 static AUDIT_LOG: LazyLock<AuditLog> = LazyLock::new(|| AuditLog::start(Discard).unwrap().0);
 static KEY_ID: LazyLock<String> = LazyLock::new(csr_key_id);
+
+fn with_policy(yaml: String, policy: Policy) -> String {
+    match policy {
+        Policy::Original => yaml,
+        Policy::RefusesAnn => {
+            let rule = format!("claims.sub != '{}'", User::Ann.subject());
+            let rules = format!("claimValidationRules: [{{expression: {rule:?}}}]");
+            yaml.replacen("claimMappings:", &format!("{rules}\n    claimMappings:"), 1)
+        }
+        Policy::PrefixesGroups => yaml.replace(r#"prefix: """#, r#"prefix: "new:""#),
+    }
+}
+
+fn config(cluster: ClusterName, policy: Policy) -> Arc<ActiveConfig> {
+    Arc::clone(&CONFIGS[cluster as usize][policy as usize])
+}
 
 struct Discard;
 
@@ -161,8 +181,8 @@ pub(super) fn provider(user: User) -> &'static Idp {
 }
 
 impl Process {
-    fn start(cluster: ClusterName, link: FakeApiServer, clock: &Clock) -> Self {
-        let config = Arc::new(ArcSwap::new(Arc::clone(&CONFIGS[cluster as usize])));
+    fn start(config: Arc<ActiveConfig>, link: FakeApiServer, clock: &Clock) -> Self {
+        let config = Arc::new(ArcSwap::new(config));
         let (_, cache) = RevocationCache::new(Mode::BestEffort);
         let clients = link.clients(clock);
         let (app, _outbox) = App::new(
@@ -218,7 +238,8 @@ impl World {
             .flat_map(ClusterName::replicas)
             .map(|replica| {
                 let link = api_servers[replica.0 as usize].new_link();
-                (replica, Process::start(replica.0, link, &clock))
+                let config = config(replica.0, Policy::default());
+                (replica, Process::start(config, link, &clock))
             });
         Self {
             replicas: replicas.collect(),
@@ -255,8 +276,17 @@ impl World {
 
     pub(super) fn restart(&mut self, replica: Replica) {
         let link = self.replicas[&replica].link.clone();
-        self.replicas
-            .insert(replica, Process::start(replica.0, link, &self.clock));
+        let process = Process::start(self.config_of(replica), link, &self.clock);
+        self.replicas.insert(replica, process);
+    }
+
+    pub(super) fn reload(&self, replica: Replica, policy: Policy) {
+        let active = &self.replicas[&replica].app.config;
+        active.store(config(replica.0, policy));
+    }
+
+    fn config_of(&self, replica: Replica) -> Arc<ActiveConfig> {
+        self.replicas[&replica].app.config.load_full()
     }
 
     pub(super) fn set_cut_off(&self, replica: Replica, is_cut_off: bool) {
@@ -282,7 +312,8 @@ impl World {
             .post(replica, "/v1/certificates", &body, Some(key))
             .await?;
         let text = issued["pass"].as_str().unwrap().to_owned();
-        let verified = CONFIGS[replica.0 as usize]
+        let verified = self
+            .config_of(replica)
             .cluster
             .authenticate_token(&text)
             .unwrap();
@@ -350,7 +381,7 @@ impl World {
     /// replica learns the user from it.
     pub(super) fn would_refuse(&self, token: &Token, replica: Replica) -> bool {
         let app = &self.replicas[&replica].app;
-        let cluster = &CONFIGS[replica.0 as usize].cluster;
+        let cluster = &self.config_of(replica).cluster;
         cluster
             .authorize_new_request(&token.verified, &app.revocations, (self.clock)())
             .is_err()
@@ -371,7 +402,7 @@ impl World {
         let body = body.to_string();
         let mut request = Request::post(path).header("content-type", "application/json");
         if let Some(key) = key {
-            let cluster_id = &CONFIGS[replica.0 as usize].cluster.id;
+            let cluster_id = &self.config_of(replica).cluster.id;
             let proof = key.proof(
                 &format!("{URL}{path}"),
                 cluster_id,
