@@ -151,6 +151,9 @@ nodeSelector: {}
 tolerations: []
 # The pods' node affinity, pod affinity and pod anti-affinity. A change replaces the pods.
 affinity: {}
+# The Deployment's strategy. By default, a new pod is ready before an old one stops. With a required pod anti-affinity and no spare node,
+# set `rollingUpdate: {maxUnavailable: 1}`, or no rollout can start.
+strategy: {}
 # Replaces the default constraints, which spread the pods over nodes and zones. `labelSelector` defaults to the issuer's pods.
 # A change replaces the pods.
 topologySpreadConstraints: []

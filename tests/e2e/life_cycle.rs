@@ -123,13 +123,21 @@ fn upgrade_with_a_wrong_provider(installation: &Installation) {
     for _ in 0..2 {
         installation
             .try_run(&upgrade_commands())
-            .expect_refused(&["checks failed"]);
+            .expect_refused(&["UPGRADE FAILED", "has been rolled back"]);
     }
+    installation.entitled_user.forget_credential();
+    installation
+        .entitled_user
+        .kubectl(&["get", "pods"])
+        .expect_ok();
+
+    installation.edit_values(|values| values["idp"]["issuer"] = json!(provider));
+    installation.upgrade();
+    installation.assert_guarantees("undoing a value");
 
     installation.run_twice(
         &block_with("docs/upgrades.md", "helm rollback").replace("REVISION", &good_revision),
     );
-    installation.edit_values(|values| values["idp"]["issuer"] = json!(provider));
     installation.assert_guarantees("a rollback");
 }
 

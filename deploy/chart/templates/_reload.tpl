@@ -1,14 +1,6 @@
-{{/*
-Not empty if the pods reload changes. Otherwise, every change replaces them. The chart can also run the previous release's image, which lacks
-the command `wait-for-reload`.
-*/}}
-{{- define "gatepass.reloads" -}}
-{{- if not (or .Values.restartOnChange (include "gatepass.image" . | regexMatch `:v?0[.]9[.][^/]*$`)) }}true{{ end }}
-{{- end }}
-
-{{/* Not empty if the release has the Job that waits for a reload. A missing number of replicas means one. */}}
+{{/* Not empty if the release can have the Job that waits for a reload. A missing number of replicas means one. */}}
 {{- define "gatepass.hasReloadJob" -}}
-{{- if ne (toString .Values.replicas) "0" }}{{ include "gatepass.reloads" . }}{{ end }}
+{{- if not (or .Values.restartOnChange (eq (toString .Values.replicas) "0")) }}true{{ end }}
 {{- end }}
 
 {{/* The Job's pod must not match gatepass.selector, or the Services and a key rotation would take it for a replica. */}}
@@ -32,7 +24,7 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- /* `--publish-ca` keeps the path that it has found at startup, and the sidecar reads its script once. */}}
 {{- if include "gatepass.backendCA" . }}{{ $_ := set $inputs "publishedCA" $config.listen.tls.authority }}{{ end }}
 {{- if (.Values.signer).agent }}{{ $_ := .Files.Get "agent.sh" | set $inputs "agent.sh" }}{{ end }}
-{{- if not (include "gatepass.reloads" .) }}{{ $_ := include (print .Template.BasePath "/config.yaml") . | set $inputs "files" }}{{ end }}
+{{- if .Values.restartOnChange }}{{ $_ := include (print .Template.BasePath "/config.yaml") . | set $inputs "files" }}{{ end }}
 {{- toJson $inputs | sha256sum }}
 {{- end }}
 

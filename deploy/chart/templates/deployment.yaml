@@ -11,12 +11,7 @@ spec:
   replicas: {{ .Values.replicas }}
   selector:
     matchLabels: {{- include "gatepass.selector" . | nindent 6 }}
-  strategy:
-    type: RollingUpdate
-    rollingUpdate:
-      # A new pod is ready before an old one stops.
-      maxUnavailable: 0
-      maxSurge: 1
+  strategy: {{- include "gatepass.strategy" . | nindent 4 }}
   template:
     metadata:
       {{- /* Opt out of service meshes: the NetworkPolicy would block a mesh's control plane, and the issuer terminates TLS itself. */}}
@@ -35,9 +30,24 @@ spec:
       {{- $_ := list "headlamp" (get (.Values.podAnnotations | default dict) $skip) | compact | join ";" | set $required $skip }}
       {{- end }}
       {{- end }}
-      labels: {{- include "gatepass.labelsWith" (list . $noIstio .Values.podLabels) | nindent 8 }}
+      {{- /* Flux can add each commit's ID to the chart's version, and a changed label would replace the pods. */}}
+      {{- $noChartVersion := dict "helm.sh/chart" nil }}
+      labels: {{- include "gatepass.labelsWith" (list . $noChartVersion $noIstio .Values.podLabels) | nindent 8 }}
       annotations: {{- include "gatepass.stringMap" (list $noLinkerd .Values.podAnnotations $required) | nindent 8 }}
     spec: {{- include "gatepass.podSpec" . }}
+
+{{- /* By default, a new pod is ready before an old one stops, so that a bad image stops no working replica. */}}
+{{- define "gatepass.strategy" }}
+{{- $strategy := .Values.strategy | default dict }}
+{{- if eq (toString $strategy.type) "Recreate" -}}
+type: Recreate
+{{- else -}}
+type: RollingUpdate
+rollingUpdate:
+  maxUnavailable: {{ dig "maxUnavailable" 0 ($strategy.rollingUpdate | default dict) | toJson }}
+  maxSurge: {{ dig "maxSurge" 1 ($strategy.rollingUpdate | default dict) | toJson }}
+{{- end }}
+{{- end }}
 
 {{- define "gatepass.podSpec" }}
 {{- $config := include "gatepass.config" . | fromYaml }}

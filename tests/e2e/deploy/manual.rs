@@ -24,7 +24,6 @@ const PRELUDE: &str = r#"
     for argument; do
       case $argument in
         --wait | --atomic) ;;
-        rollback) arguments+=(rollback --no-hooks) ;;
         oci://*) arguments+=("$argument" --plain-http) ;;
         *) arguments+=("$argument") ;;
       esac
@@ -272,5 +271,40 @@ fn helm_4_overrides_kubectl_scale_with_the_documented_flag() {
 
         let query = "kubectl --namespace gatepass get deploy gatepass -o jsonpath={.spec.replicas}";
         assert_eq!(run(query), replicas);
+    }
+}
+
+#[test]
+#[ignore = "chart: needs Helm"]
+fn documented_check_finds_a_broken_rule_without_a_cluster() {
+    let dir = DIRS.dir("without-cluster");
+    symlink(root().join("deploy"), dir.join("deploy")).expect("the test directory is new");
+    let values = write_quick_start_values(&dir);
+    let valid = fs::read_to_string(&values).expect("the file was written");
+    let broken = valid.replace("idp:", "idp:\n  groupsExpression: claims.groups.map(");
+    let commands = format!(
+        "{PRELUDE} gatepass-issuer() {{ \"$ISSUER\" \"$@\"; }}\n{}",
+        block_with("docs/upgrades.md", "--without-files")
+    );
+
+    for helm in helm_versions() {
+        for (text, is_valid, expected) in [
+            (&valid, true, "issuer.yaml is valid"),
+            (&broken, false, "claimMappings.groups.expression"),
+        ] {
+            fs::write(&values, text).expect("the test directory is writable");
+            let mut bash = Command::new("bash");
+            bash.args(["-c", &commands]).current_dir(&dir);
+            bash.env("HELM", &helm)
+                .env("KUBECTL", control_plane("kubectl"));
+            bash.env("ISSUER", binary("gatepass-issuer"))
+                .env("KUBECONFIG", dir.join("none"));
+
+            let output = bash.checked_output();
+
+            let printed = combined_output(&output);
+            assert_eq!(output.status.success(), is_valid, "{printed}");
+            assert!(printed.contains(expected), "{printed}");
+        }
     }
 }

@@ -98,7 +98,7 @@ fn upgrade_and_rollback_have_no_downtime() {
         release.shell(&format!("helm {command} --namespace upgrade --wait"));
 
         release.wait_for_pods(2);
-        let pods = release.get("pods --selector helm.sh/chart");
+        let pods = release.get("pods --selector app.kubernetes.io/name=gatepass");
         for replica in 0..2 {
             assert_eq!(
                 pods["items"][replica]["spec"]["containers"][0]["image"],

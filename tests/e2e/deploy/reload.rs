@@ -30,11 +30,16 @@ struct Fixture {
 impl Fixture {
     /// Installs or upgrades the release as the manual does. Returns Helm's output if it fails.
     fn apply(&self, values: &Value) -> Result<(), String> {
+        self.apply_with(values, "")
+    }
+
+    fn apply_with(&self, values: &Value, flags: &str) -> Result<(), String> {
         let file = self.dir.join("values.yaml");
         write_atomically(&file, &values.to_string());
 
         let output = self.release.try_shell(&format!(
-            "{} upgrade --install gatepass deploy/chart --namespace {} --atomic --values {} {}",
+            "{} upgrade --install gatepass deploy/chart --namespace {} --atomic --values {} {} \
+             {flags}",
             self.helm.display(),
             self.namespace,
             file.display(),
@@ -174,31 +179,101 @@ fn change_values_beside_a_shell(helm: &Path, namespace: &'static str, port: u16)
     assert_contains(&identity, "gatepass:sudo:debug");
     guest_shell.wait_for("no longer trusted");
 
-    // Helm rolls back an invalid rule, and shows the command that prints the cause.
-    let invalid = with_invalid_rule(&values);
-    let error = fixture.apply(&invalid).expect_err("the replicas refuse");
-    assert_contains(&error, "has been rolled back");
+    refuse_mistakes(&fixture, &values);
     assert_eq!(fixture.assert_in_effect(), digest);
-    let log_command = format!(
-        "kubectl --namespace {namespace} logs --selector \
-         app.kubernetes.io/name=gatepass,app.kubernetes.io/instance=gatepass --tail=-1 | grep \
-         'reload failed'"
-    );
-    assert_contains(&error, &log_command);
-    assert_contains(&release.shell(&log_command), "claimMappings.groups");
 
     shell.type_line("echo $((6 * 7))-ok");
     shell.wait_for("42-ok");
     assert_eq!(fixture.pods(), pods);
 
-    // A key that needs a restart replaces the pods.
-    values["config"] = json!({"limits": {"shutdownTimeout": "1s"}});
+    // Where the Job cannot run, the upgrade fails, and the release stays usable.
+    refuse_jobs(&fixture);
+    values["name"] = "renamed".into();
+    let error = fixture.apply(&values).expect_err("the Job is refused");
+    assert_contains(&error, "has been rolled back");
+    shell.type_line("echo $((6 * 8))-ok");
+    shell.wait_for("48-ok");
+
+    values["restartOnChange"] = true.into();
     drop(shell);
     fixture.apply(&values).expect("new pods start");
     until("the old pods are gone", || {
         fixture.pods().iter().all(|pod| !pods.contains(pod))
     });
     fixture.assert_in_effect();
+
+    // A key that needs a restart replaces the pods, and needs no Job.
+    let pods = fixture.pods();
+    values["restartOnChange"] = false.into();
+    values["config"] = json!({"limits": {"shutdownTimeout": "1s"}});
+    fixture.apply(&values).expect("new pods start");
+    until("the old pods are gone", || {
+        fixture.pods().iter().all(|pod| !pods.contains(pod))
+    });
+    fixture.assert_in_effect();
+}
+
+/// Helm rolls back an invalid rule and a wrong provider, and leads to the cause of each.
+fn refuse_mistakes(fixture: &Fixture, values: &Value) {
+    let Fixture {
+        release, namespace, ..
+    } = fixture;
+
+    let error = fixture.apply(&with_invalid_rule(values));
+    let error = error.expect_err("the Job finds the mistake");
+    assert_contains(&error, "has been rolled back");
+    assert_contains(&error, "claimMappings.groups");
+
+    let wrong_provider = format!("--set idp.issuer={}/", release.idp.issuer);
+    let error = fixture.apply_with(values, &wrong_provider);
+    let error = error.expect_err("the replicas refuse");
+    assert_contains(&error, "has been rolled back");
+    let log_command = format!(
+        "kubectl --namespace {namespace} logs --selector \
+         app.kubernetes.io/name=gatepass,app.kubernetes.io/instance=gatepass --tail=-1 | grep \
+         'reload failed'"
+    );
+    assert_contains(&error, &log_command);
+    assert_contains(&release.shell(&log_command), "must match it exactly");
+
+    // Unlike a rollback, an upgrade waits until the replicas no longer have the refused file.
+    fixture.apply(values).expect("the replicas reload");
+}
+
+fn refuse_jobs(fixture: &Fixture) {
+    let Fixture {
+        release, namespace, ..
+    } = fixture;
+    let jobs = json!({
+        "apiGroups": ["batch"],
+        "apiVersions": ["v1"],
+        "resources": ["jobs"],
+        "operations": ["CREATE"],
+    });
+    let policy = json!({
+        "matchConstraints": {
+            "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": namespace}},
+            "resourceRules": [jobs],
+        },
+        "validations": [{"expression": "false", "message": "Jobs are not allowed"}],
+    });
+    let binding = json!({"policyName": namespace, "validationActions": ["Deny"]});
+
+    for (kind, spec) in [
+        ("ValidatingAdmissionPolicy", policy),
+        ("ValidatingAdmissionPolicyBinding", binding),
+    ] {
+        release.node.apply(&json!({
+            "apiVersion": "admissionregistration.k8s.io/v1",
+            "kind": kind,
+            "metadata": {"name": namespace},
+            "spec": spec,
+        }));
+    }
+    until("the policy is enforced", || {
+        let output = release.kubectl("create job test --image=none --dry-run=server 2>&1 || true");
+        output.contains("Jobs are not allowed")
+    });
 }
 
 #[test]

@@ -413,9 +413,12 @@ fn scheduled_rotation_can_be_rolled_back_at_any_step() {
     let old_issuer = released("gatepass-issuer");
     release
         .node
-        .load_issuer_as("gatepass-issuer:0.9.0", &old_issuer, &release.idp.ca_file);
+        .load_issuer_as("gatepass-issuer:earlier", &old_issuer, &release.idp.ca_file);
     let values = "--wait --set replicas=1,preStopSeconds=1";
-    release.helm("install", &format!("{values},image=gatepass-issuer:0.9.0"));
+    release.helm(
+        "install",
+        &format!("{values},image=gatepass-issuer:earlier"),
+    );
     let sam = set_up_user(&release, "sam", &release.kubectl(CHECK));
     // By default, rcgen's certificates are valid from 1975.
     let (mut parameters, key) = (

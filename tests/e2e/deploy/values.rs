@@ -334,15 +334,15 @@ fn objects_carry_namespace_and_labels() {
         for (label, value) in [
             ("app.kubernetes.io/managed-by", "Helm"),
             ("app.kubernetes.io/version", env!("CARGO_PKG_VERSION")),
-            (
-                "helm.sh/chart",
-                concat!("gatepass-", env!("CARGO_PKG_VERSION")),
-            ),
             ("company", "example"),
             ("team", "platform"),
         ] {
             assert_eq!(metadata["labels"][label], value, "{kind:?}");
         }
+
+        // The pods' template has no kind.
+        let chart = kind.map(|_| concat!("gatepass-", env!("CARGO_PKG_VERSION")));
+        assert_eq!(metadata["labels"]["helm.sh/chart"].as_str(), chart);
     }
     assert_eq!(pod["metadata"]["labels"]["cost"], "1234567");
 

@@ -1,10 +1,14 @@
 //! Which values replace the pods, and the Job that waits for the others.
 
+use std::process::Command;
+
 use aws_lc_rs::digest::{SHA256, digest};
 use data_encoding::HEXLOWER;
+use harness::system::paths::{helm4, root};
+use harness::system::process::combined_output;
 use serde_json::{Value, json};
 
-use super::Rendered;
+use super::{Rendered, run_helm};
 
 fn pod_template(values: &Value) -> Value {
     Rendered::new(values).get("Deployment")["spec"]["template"].clone()
@@ -146,7 +150,10 @@ fn job_meets_the_pods_policies_without_their_credentials() {
 
     assert_ne!(metadata["labels"]["app.kubernetes.io/name"], "gatepass");
     assert_eq!(pod["automountServiceAccountToken"], false);
-    assert_eq!(pod["volumes"], Value::Null);
+    assert_eq!(
+        pod["volumes"],
+        json!([{"name": "config", "configMap": {"name": "gatepass"}}])
+    );
     assert_eq!(
         metadata["annotations"]["eks.amazonaws.com/skip-containers"],
         pod["containers"][0]["name"]
@@ -162,17 +169,143 @@ fn release_without_replicas_has_no_job() {
 #[test]
 #[ignore = "chart: needs Helm"]
 fn every_change_replaces_the_pods_if_no_job_can_run() {
-    for (name, value) in [
-        ("restartOnChange", json!(true)),
-        ("image", json!("registry.example.com/gatepass-issuer:0.9.0")),
-    ] {
-        let [first, second] = ["a", "b"].map(|id| {
-            let mut values = with_kit(id);
-            values[name] = value.clone();
-            Rendered::new(&values)
-        });
+    let [first, second] = ["a", "b"].map(|id| {
+        let mut values = with_kit(id);
+        values["restartOnChange"] = true.into();
+        Rendered::new(&values)
+    });
 
-        assert!(first.get("Job").is_null(), "{name}");
-        assert_ne!(first.get("Deployment"), second.get("Deployment"), "{name}");
+    assert!(first.get("Job").is_null());
+    assert_ne!(first.get("Deployment"), second.get("Deployment"));
+}
+
+#[test]
+#[ignore = "chart: needs Helm"]
+fn job_has_every_probe_that_the_issuer_has() {
+    let rendered = Rendered::new(&json!({}));
+    let container = &rendered.get("Job")["spec"]["template"]["spec"]["containers"][0];
+
+    for probe in ["startupProbe", "readinessProbe", "livenessProbe"] {
+        assert!(rendered.pod()["containers"][0][probe].is_object());
+        let command = &container[probe]["exec"]["command"];
+        assert_eq!(
+            *command,
+            json!(["/gatepass-issuer", "--version"]),
+            "{probe}"
+        );
+    }
+}
+
+#[test]
+#[ignore = "chart: needs Helm"]
+fn job_omits_the_annotations_of_other_containers() {
+    let [own, other] = ["issuer", "headlamp"]
+        .map(|name| format!("container.apparmor.security.beta.kubernetes.io/{name}"));
+    let unrelated = "container.example.com/owner";
+    let annotations = json!({&own: "runtime/default", &other: "runtime/default", unrelated: "a"});
+
+    let rendered = Rendered::new(&json!({"podAnnotations": annotations}));
+
+    let annotations = &rendered.get("Job")["spec"]["template"]["metadata"]["annotations"];
+    let is_kept = [&own, &other, unrelated].map(|name| annotations.get(name).is_some());
+    assert_eq!(is_kept, [true, false, true]);
+}
+
+#[test]
+#[ignore = "chart: needs Helm"]
+fn job_survives_an_eviction_and_never_runs_for_a_rollback() {
+    let rendered = Rendered::new(&json!({}));
+    let job = rendered.get("Job");
+
+    let disruption = json!({"type": "DisruptionTarget", "status": "True"});
+    assert_eq!(
+        job["spec"]["podFailurePolicy"]["rules"],
+        json!([{"action": "Ignore", "onPodConditions": [disruption]}])
+    );
+    assert_eq!(
+        job["metadata"]["annotations"]["helm.sh/hook"],
+        "post-upgrade"
+    );
+}
+
+/// With `reconcileStrategy: Revision`, Flux appends each commit's ID to the chart's version.
+#[test]
+#[ignore = "chart: needs Helm"]
+fn pods_stay_if_only_the_charts_version_changes() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let version = concat!(env!("CARGO_PKG_VERSION"), "+0123456789ab");
+    let mut package = Command::new(helm4());
+    package.args(["package", "--version", version]);
+    let output = package
+        .arg(root().join("deploy/chart"))
+        .current_dir(&dir)
+        .output();
+    assert!(output.expect("helm runs").status.success());
+
+    let chart = dir.path().join(format!("gatepass-{version}.tgz"));
+    let rendered = Rendered::try_new(&chart, &json!({}), &[]).expect("valid values");
+
+    let template = &rendered.get("Deployment")["spec"]["template"];
+    assert_eq!(*template, pod_template(&json!({})));
+}
+
+#[test]
+#[ignore = "chart: needs Helm"]
+fn strategy_overrides_only_what_it_names() {
+    let rolling = |unavailable: Value, surge: Value| {
+        let limits = json!({"maxUnavailable": unavailable, "maxSurge": surge});
+        json!({"type": "RollingUpdate", "rollingUpdate": limits})
+    };
+
+    for (strategy, expected) in [
+        (json!({}), rolling(json!(0), json!(1))),
+        (
+            json!({"rollingUpdate": {"maxUnavailable": 1}}),
+            rolling(json!(1), json!(1)),
+        ),
+        (
+            rolling(json!("50%"), json!(0)),
+            rolling(json!("50%"), json!(0)),
+        ),
+        (json!({"type": "Recreate"}), json!({"type": "Recreate"})),
+    ] {
+        let rendered = Rendered::new(&json!({"strategy": strategy}));
+        assert_eq!(rendered.get("Deployment")["spec"]["strategy"], expected);
+    }
+}
+
+#[test]
+#[ignore = "chart: needs Helm"]
+fn notes_name_the_strategy_if_a_rollout_needs_a_spare_node() {
+    let rule = json!([{"topologyKey": "kubernetes.io/hostname"}]);
+    let apart =
+        json!({"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": rule}});
+    let strategy = json!({"rollingUpdate": {"maxUnavailable": 1}});
+
+    for (values, is_named) in [
+        (json!({}), false),
+        (json!({"affinity": apart}), true),
+        (json!({"affinity": apart, "strategy": strategy}), false),
+        (
+            json!({"affinity": apart, "strategy": {"type": "Recreate"}}),
+            false,
+        ),
+    ] {
+        let install = ["install", "gatepass", "--dry-run=client"];
+        let output = run_helm(
+            &helm4(),
+            &install,
+            &root().join("deploy/chart"),
+            &values,
+            &[],
+        );
+
+        let notes = combined_output(&output);
+        assert!(output.status.success(), "{notes}");
+        assert_eq!(
+            notes.contains("strategy.rollingUpdate"),
+            is_named,
+            "{values}"
+        );
     }
 }
