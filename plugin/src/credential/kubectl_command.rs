@@ -1,13 +1,13 @@
 //! Reads the command line of the kubectl that has run the plugin.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::path::Path;
 
 /// Returns the subcommand and the arguments after it. `None` if the program is not kubectl, or if
 /// the subcommand is uncertain.
 pub(super) fn subcommand(command_line: &[OsString]) -> Option<(&str, &[OsString])> {
     let (program, args) = command_line.split_first()?;
-    if Path::new(program).file_stem() != Some("kubectl".as_ref()) {
+    if !is_kubectl(Path::new(program)) {
         return None;
     }
 
@@ -21,4 +21,12 @@ pub(super) fn subcommand(command_line: &[OsString]) -> Option<(&str, &[OsString]
             subcommand => return Some((subcommand, words.as_slice())),
         }
     }
+}
+
+/// The name may end with a version, as in kuberlr's `kubectl1.34.1` and gcloud's `kubectl.1.34`.
+fn is_kubectl(program: &Path) -> bool {
+    let is_in_version = |character: char| character.is_ascii_digit() || character == '.';
+    let stem = program.file_stem().and_then(OsStr::to_str);
+
+    stem.is_some_and(|stem| stem.trim_end_matches(is_in_version) == "kubectl")
 }
