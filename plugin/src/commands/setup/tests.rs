@@ -409,13 +409,18 @@ async fn ignores_pinned_ca_only_with_system_ca_flag() {
     // Neither the pinned CA nor the system's CAs can verify the issuer's certificate. The hint
     // shows which of the two `setup` used.
     for (system_ca, hint) in [(false, "--system-ca"), (true, "--ca-hash sha256:…")] {
-        let (issuer, mut command) = issuer_and_args(1, |_| {});
+        // After the failure, `setup` asks whether this is an identity provider, and for its CA.
+        let issuer = fake_server(vec![(404, Value::Null), (200, OWN_CA.into())]);
         let machine = Machine::new(&issuer);
         let pin = Some(other_ca.cert.pem());
         machine
             .home
             .trust(|trusted| trusted.certificate_authority = pin);
-        (command.ca_hash, command.system_ca) = (None, system_ca);
+        let command = SetupArgs {
+            issuer: Some(issuer.url.clone()),
+            system_ca,
+            ..SetupArgs::default()
+        };
         let error = machine.setup_error(&command).await;
         assert!(error.contains(hint), "{error}");
     }
