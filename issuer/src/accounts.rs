@@ -12,7 +12,7 @@ mod spelling;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
-use gatepass_core::cluster::Digest;
+use gatepass_core::cluster::PolicyDigest;
 use gatepass_core::policy::revocation::accounts::{KnownAccounts, NamedAccount};
 use gatepass_enforcement::clock::Clock;
 use gatepass_transport::sync::lock;
@@ -32,7 +32,7 @@ const MAX_WRITE_RATE: u32 = 10_000;
 pub(crate) struct Accounts {
     seen: Mutex<Seen>,
     /// Returns the trusted identity providers and their claim mappings, which a reload can change.
-    providers: Box<dyn Fn() -> Vec<(String, Digest)> + Send + Sync>,
+    providers: Box<dyn Fn() -> Vec<(String, PolicyDigest)> + Send + Sync>,
     clock: Clock,
     has_new_account: Notify,
     is_sync_urgent: Notify,
@@ -40,7 +40,7 @@ pub(crate) struct Accounts {
 
 impl Accounts {
     pub(crate) fn new(
-        providers: impl Fn() -> Vec<(String, Digest)> + Send + Sync + 'static,
+        providers: impl Fn() -> Vec<(String, PolicyDigest)> + Send + Sync + 'static,
         clock: Clock,
     ) -> Self {
         Self {
@@ -55,8 +55,11 @@ impl Accounts {
     /// What this replica has seen at the providers that are trusted now, with their current
     /// mappings.
     pub(crate) fn seen(&self) -> MutexGuard<'_, Seen> {
+        let (providers, policies): (_, Vec<_>) = (self.providers)().into_iter().unzip();
+
         let mut seen = lock(&self.seen);
-        (seen.providers, seen.mappings) = (self.providers)().into_iter().unzip();
+        seen.providers = providers;
+        seen.mappings = policies.iter().flat_map(PolicyDigest::mappings).collect();
         seen
     }
 

@@ -74,8 +74,8 @@ impl App {
         let active = Arc::clone(&config);
         let providers = move || {
             let cluster = &active.load().cluster;
-            let with_mapping = |url: &str| (url.to_owned(), cluster.policy(url).names);
-            cluster.providers().map(with_mapping).collect()
+            let with_policy = |url: &str| (url.to_owned(), cluster.policy(url));
+            cluster.providers().map(with_policy).collect()
         };
         let accounts = Arc::new(Accounts::new(providers, Arc::clone(&clock)));
         let statuses = StatusReporter::new(

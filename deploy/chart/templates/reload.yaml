@@ -35,9 +35,9 @@ A rollback has no hook. Where the Job cannot run, the rollback of a failed upgra
 {{- /* The command checks the configuration itself before it waits, so that a mistake fails at once and Helm shows the cause. */}}
 {{- $_ := set $container "env" (list (dict "name" "GATEPASS_AWAITED_CONFIG" "value" "/etc/gatepass/issuer.yaml")) }}
 {{- $_ := set $container "volumeMounts" (list (dict "name" "config" "mountPath" "/etc/gatepass" "readOnly" true)) }}
-{{- /* The standard policies of Kyverno, Gatekeeper and Azure require probes, also of Jobs. */}}
-{{- range list "startupProbe" "readinessProbe" "livenessProbe" }}
-{{- $_ := set $container . (dict "exec" (dict "command" (list "/gatepass-issuer" "--version")) "timeoutSeconds" 10) }}
+{{- /* The standard policies of Kyverno, Gatekeeper and Azure require probes, also of Jobs. Some policies require that they differ. */}}
+{{- range $probe, $flag := dict "startupProbe" "--version" "readinessProbe" "--help" "livenessProbe" "--version" }}
+{{- $_ := set $container $probe (dict "exec" (dict "command" (list "/gatepass-issuer" $flag)) "timeoutSeconds" 10) }}
 {{- end }}
 {{- $spec := pick $pod.spec "serviceAccountName" "enableServiceLinks" "securityContext" "priorityClassName" "nodeSelector" "tolerations" "imagePullSecrets" }}
 {{- $_ := set $spec "automountServiceAccountToken" false }}

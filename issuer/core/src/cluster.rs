@@ -114,9 +114,13 @@ impl Cluster {
     /// The digest of a provider's rules and mappings. It has the default value if the provider is
     /// not trusted.
     pub fn policy(&self, provider: &str) -> PolicyDigest {
-        let mut authenticators = self.authenticators.iter();
-        let authenticator = authenticators.find(|it| it.idp.issuer == provider);
+        let authenticator = self.authenticator(provider);
         authenticator.map(|it| it.policy).unwrap_or_default()
+    }
+
+    pub(crate) fn authenticator(&self, provider: &str) -> Option<&JwtAuthenticator> {
+        let mut authenticators = self.authenticators.iter();
+        authenticators.find(|it| it.idp.issuer == provider)
     }
 
     /// The configured prefixes of usernames and groups.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use gatepass_api::revocation::status::Account;
 use gatepass_api::revocation::{Subject, Target, subject_id_of};
-use gatepass_core::cluster::Digest;
+use gatepass_core::cluster::{Digest, PolicyDigest};
 use gatepass_core::policy::revocation::accounts::{KnownAccounts, NamedAccount};
 use gatepass_core::timestamp::Timestamp;
 use gatepass_core::token::ids;
@@ -28,8 +28,8 @@ const MIN_IDS: usize = 50_000;
 pub(crate) struct Sighting<'a> {
     /// The identity provider's OIDC issuer URL.
     pub(crate) provider: &'a str,
-    /// The claim mapping that produced these names.
-    pub(crate) mapping: Digest,
+    /// Identifies the claim mappings that produced these names.
+    pub(crate) policy: PolicyDigest,
     pub(crate) username: &'a str,
     pub(crate) uid: &'a str,
     pub(crate) groups: &'a [String],
@@ -62,7 +62,7 @@ pub(crate) struct Seen {
     prefixes: BTreeSet<String>,
     /// The identity providers that are trusted now.
     pub(crate) providers: Vec<String>,
-    /// The current claim mapping of each of those providers.
+    /// The current claim mappings of those providers.
     pub(crate) mappings: Vec<Digest>,
     /// Hashes of the latest session IDs and credential IDs. When `ids` is full, it replaces
     /// `older_ids`.
@@ -101,18 +101,20 @@ impl Seen {
     ) -> bool {
         let subject_id = subject_id_of(sighting.session);
         let [username, uid, subject] = names_of(sighting.username, sighting.uid, subject_id);
-        let mut of_mapping = Vec::from_iter(sighting.groups.iter().cloned().map(Target::Group));
+        let policy = sighting.policy;
+        let groups = sighting.groups.iter().cloned().map(Target::Group);
+        let mut of_mapping = Vec::from_iter(groups.map(|group| (group, policy.groups)));
         let mut of_provider = vec![subject];
         if sighting.is_workload {
-            of_mapping.extend([username, uid]);
+            of_mapping.extend([(username, policy.username), (uid, policy.uid)]);
         } else {
             of_provider.extend([username, uid]);
         }
 
         let count_before = self.names.len();
-        for name in of_mapping {
+        for (name, mapping) in of_mapping {
             let name = self.see(name, sighting.issued_at, sighting.login_time);
-            insert_once(&mut name.mappings, &sighting.mapping);
+            insert_once(&mut name.mappings, &mapping);
         }
         for name in of_provider {
             let name = self.see(name, sighting.issued_at, sighting.login_time);

@@ -12,7 +12,7 @@ const NOW: Timestamp = Timestamp::from_unix(1_790_000_000);
 fn log_in(accounts: &Accounts, subject_id: &str, username: &str, time: Timestamp) {
     let sighting = Sighting {
         provider: "https://idp.test",
-        mapping: Digest::default(),
+        policy: PolicyDigest::default(),
         username,
         uid: subject_id,
         groups: &[],

@@ -83,8 +83,8 @@ pub struct Configuration {
     pub web: Option<WebSection>,
     /// Records `exec` and `attach` sessions, encrypted with the auditors' public keys. Off by
     /// default. Requires `gateway`. A change closes the unrecorded shells that it would record.
-    /// It closes a recorded shell if it removes one of its `recipients`, or makes its `mode`
-    /// `required`. Otherwise, a recording that has begun keeps its settings.
+    /// It closes a recorded shell if it turns recording off, removes one of the shell's
+    /// `recipients`, or makes its `mode` `required`. Otherwise, a recording that has begun keeps its settings.
     pub recording: Option<RecordingSection>,
     /// Calls a webhook when a sudo role is requested, granted or denied, and when break-glass is
     /// used.

@@ -145,7 +145,7 @@ pub(super) async fn record_issuance(
     let identity = approved.identity();
     let sighting = Sighting {
         provider: approved.provider(),
-        mapping: approved.policy().names,
+        policy: approved.policy(),
         username: identity.username(),
         uid: identity.uid(),
         groups: identity.groups(),

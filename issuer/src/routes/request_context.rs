@@ -195,7 +195,7 @@ impl RequestContext {
             let cluster = &self.config.cluster;
             let sighting = Sighting {
                 provider: &token.provider,
-                mapping: cluster.policy(&token.provider).names,
+                policy: cluster.policy(&token.provider),
                 username: user.username(),
                 uid: user.uid(),
                 groups: &[],

@@ -170,7 +170,7 @@ impl StatusReporter {
 
         let sighting = Sighting {
             provider: &login.provider,
-            mapping: login.policy.names,
+            policy: login.policy,
             username: &credential.identity().username,
             uid: &credential.identity().uid,
             groups: &credential.identity().groups,

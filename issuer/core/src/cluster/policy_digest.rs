@@ -17,8 +17,9 @@ use crate::token::idp::IdentityProvider;
 pub struct PolicyDigest {
     /// Of the settings that decide which tokens are admitted.
     rules: Digest,
-    /// Of the settings that decide a user's username, groups and UID.
-    pub names: Digest,
+    pub username: Digest,
+    pub groups: Digest,
+    pub uid: Digest,
 }
 
 /// The start of a SHA-256 digest. It can be short, because only operators choose the input.
@@ -37,29 +38,32 @@ impl PolicyDigest {
             extra,
             user_rules,
             never_verifies_email: _,
-            other_username_prefixes,
-            other_group_prefixes,
+            // These are compared with each credential, so that a new provider affects few others.
+            other_username_prefixes: _,
+            other_group_prefixes: _,
         } = mapping;
 
-        let names = json!([
-            idp.issuer,
-            describe_source(username),
-            groups.as_ref().map(describe_source),
-            uid.as_ref().map(describe_source),
-        ]);
+        let of_mapping = |kind: &str, source: Option<&NameSource>| {
+            Digest::of(&json!([idp.issuer, kind, source.map(describe_source)]))
+        };
         let rules = json!([
             idp.certificate_authority,
             BTreeSet::from_iter(rules.iter().map(describe_rule)),
             BTreeSet::from_iter(user_rules.iter().map(|rule| rule.expression.source())),
             BTreeSet::from_iter(extra.iter().map(|(key, value)| (key, value.source()))),
-            BTreeSet::from_iter(other_username_prefixes),
-            BTreeSet::from_iter(other_group_prefixes),
         ]);
 
         Self {
             rules: Digest::of(&rules),
-            names: Digest::of(&names),
+            username: of_mapping("username", Some(username)),
+            groups: of_mapping("groups", groups.as_ref()),
+            uid: of_mapping("uid", uid.as_ref()),
         }
+    }
+
+    /// The digests of the three claim mappings.
+    pub fn mappings(&self) -> [Digest; 3] {
+        [self.username, self.groups, self.uid]
     }
 }
 
@@ -122,10 +126,15 @@ mod tests {
         vec![Rule::Claim(required_claim), Rule::Expression(condition)]
     }
 
-    /// The expected numbers come from `sha256sum`.
+    /// The expected numbers were computed with another implementation of SHA-256.
     #[test]
     fn digests_do_not_change_between_releases() {
-        let expected = json!({"rules": 2_048_334_103_u32, "names": 4_171_204_448_u32});
+        let expected = json!({
+            "rules": 4_015_816_471_u32,
+            "username": 3_169_258_319_u32,
+            "groups": 1_662_842_145_u32,
+            "uid": 638_136_278_u32,
+        });
 
         assert_eq!(json!(digest_with(rules())), expected);
     }

@@ -184,6 +184,13 @@ impl Mapping {
         self.never_verifies_email && self.username.claims().contains(&"email")
     }
 
+    /// Whether this username or one of these groups has another provider's prefix.
+    pub(crate) fn has_foreign_name(&self, username: &str, groups: &[String]) -> bool {
+        let is_foreign = |group: &String| names::has_any_prefix(group, &self.other_group_prefixes);
+        names::has_any_prefix(username, &self.other_username_prefixes)
+            || groups.iter().any(is_foreign)
+    }
+
     /// The names of all claims that the mapping reads, except those used only in a [`Rule::Claim`].
     /// They determine which OAuth scopes a login requests.
     pub fn claims(&self) -> impl Iterator<Item = &str> {

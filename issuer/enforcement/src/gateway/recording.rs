@@ -80,12 +80,12 @@ pub(super) async fn start(
 
     let settings = (gateway.services.settings)().recording;
     let namespace = shell.map(|shell| &*shell.pod.namespace);
-    let Some(settings) =
-        settings.filter(|settings| settings.applies_to(caller.credential, namespace))
-    else {
-        let namespace = namespace.map(str::to_owned);
-        let unrecorded = ShellRecording::Off { namespace };
-        open_request.registration().mark_shell(unrecorded);
+    let settings = settings.filter(|settings| settings.applies_to(caller.credential, namespace));
+    open_request.registration().mark_shell(ShellRecording {
+        namespace: namespace.map(str::to_owned),
+        settings: settings.clone(),
+    });
+    let Some(settings) = settings else {
         return Ok(None);
     };
 
@@ -95,8 +95,6 @@ pub(super) async fn start(
     };
 
     let registration = Arc::clone(open_request.registration());
-    registration.mark_shell(ShellRecording::On(Arc::clone(&settings)));
-
     // Box this future, because it would otherwise increase the size of every request's future.
     let session = Box::pin(RecordedSession::start(
         gateway,

@@ -9,7 +9,7 @@ use std::time::Duration;
 use axum::extract::Request;
 use axum::http::HeaderMap;
 use gatepass_core::cluster::Cluster;
-use gatepass_core::flows::credential::{AccessDenied, GatewayCredential, Login, Origin};
+use gatepass_core::flows::credential::{AccessDenied, GatewayCredential, Origin};
 use gatepass_core::timestamp::Timestamp;
 use gatepass_transport::memory::{self, MemoryUse, Stopwatch};
 use gatepass_transport::server::{ConnectionHandle, UserSlot};
@@ -57,7 +57,7 @@ struct User {
 struct RequestGroup {
     credential: Arc<GatewayCredential>,
     /// The latest renewal that applies to these requests.
-    renewal: Option<Box<Login>>,
+    renewal: Option<Arc<GatewayCredential>>,
     requests: Vec<Arc<Registration>>,
 }
 
@@ -220,9 +220,7 @@ impl Registry {
                     }
                 }
 
-                if let Some(latest) = group.latest_login()
-                    && let Err(denied) = cluster.check_rule_changes(latest, now)
-                {
+                if let Err(denied) = cluster.check_rule_changes(group.latest(), now) {
                     group.close(&denied);
                 }
             }
@@ -369,16 +367,15 @@ impl RequestGroup {
             && self.credential == *credential
     }
 
-    /// The login of the credential that expires last, of the requests' own and their renewals.
-    fn latest_login(&self) -> Option<&Login> {
-        self.renewal.as_deref().or(self.credential.login())
+    /// The credential that expires last, of the requests' own and their renewals.
+    fn latest(&self) -> &GatewayCredential {
+        self.renewal.as_ref().unwrap_or(&self.credential)
     }
 
     fn record_renewal(&mut self, renewal: &GatewayCredential) {
-        if let (Some(latest), Some(new)) = (self.latest_login(), renewal.login())
-            && new.not_after >= latest.not_after
-        {
-            self.renewal = Some(Box::new(new.clone()));
+        let expiry = |it: &GatewayCredential| it.login().map(|login| login.not_after);
+        if expiry(renewal) >= expiry(self.latest()) {
+            self.renewal = Some(Arc::new(renewal.clone()));
         }
     }
 

@@ -48,16 +48,6 @@ impl Recording {
         })
     }
 
-    /// Whether a recording that began with the `original` settings may continue. It must not have a
-    /// recipient who was removed, and must not allow gaps that are now forbidden.
-    fn allows(&self, original: &Self, credential: &GatewayCredential) -> bool {
-        let is_still_listed = |recipient| self.recipients.contains(recipient);
-        let has_become_required = original.mode(credential) == RecordingMode::BestEffort
-            && self.mode(credential) == RecordingMode::Required;
-
-        original.recipients.iter().all(is_still_listed) && !has_become_required
-    }
-
     /// Returns the failure policy for this credential's shells. Break-glass always gets
     /// `BestEffort`, because the outage that it is used for may also affect the storage.
     pub(super) fn mode(&self, credential: &GatewayCredential) -> RecordingMode {
@@ -69,12 +59,11 @@ impl Recording {
 }
 
 /// How a shell has been recorded since it was opened.
-pub(super) enum ShellRecording {
-    /// `namespace` is `None` if the request's path does not show it.
-    Off {
-        namespace: Option<String>,
-    },
-    On(Arc<Recording>),
+pub(super) struct ShellRecording {
+    /// `None` if the request's path does not show it.
+    pub(super) namespace: Option<String>,
+    /// `None` if the shell is not recorded.
+    pub(super) settings: Option<Arc<Recording>>,
 }
 
 impl ShellRecording {
@@ -84,16 +73,21 @@ impl ShellRecording {
         current: Option<&Recording>,
         credential: &GatewayCredential,
     ) -> Result<(), AccessDenied> {
-        match (self, current) {
-            (Self::Off { namespace }, Some(current))
-                if current.applies_to(credential, namespace.as_deref()) =>
-            {
-                Err(AccessDenied::RecordingRequired)
-            }
-            (Self::Off { .. }, _) => Ok(()),
-            (Self::On(original), Some(current)) if current.allows(original, credential) => Ok(()),
-            (Self::On(_), _) => Err(AccessDenied::RecordingChanged),
+        let applicable = current.filter(|it| it.applies_to(credential, self.namespace.as_deref()));
+        let Some(original) = &self.settings else {
+            return applicable.map_or(Ok(()), |_| Err(AccessDenied::RecordingRequired));
+        };
+
+        let is_listed = |recipient| current.is_some_and(|it| it.recipients.contains(recipient));
+        let has_removed_recipient = !original.recipients.iter().all(is_listed);
+
+        let is_required = |it: &Recording| it.mode(credential) == RecordingMode::Required;
+        let may_have_forbidden_gaps = !is_required(original) && applicable.is_some_and(is_required);
+
+        if has_removed_recipient || may_have_forbidden_gaps {
+            return Err(AccessDenied::RecordingChanged);
         }
+        Ok(())
     }
 }
 

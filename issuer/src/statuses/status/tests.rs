@@ -1,6 +1,6 @@
 use gatepass_api::revocation::spread::ANNOTATION;
 use gatepass_api::revocation::verdict::Verdict;
-use gatepass_core::cluster::Digest;
+use gatepass_core::cluster::PolicyDigest;
 use gatepass_core::policy::revocation::{CacheWriter, Mode};
 use gatepass_core::token::ids::subject_id;
 use gatepass_enforcement::kubernetes::fake::merge_status;
@@ -27,7 +27,7 @@ struct Fixture {
 fn sighting<'a>(username: &'a str, session: &'a str, issued_at: Timestamp) -> Sighting<'a> {
     Sighting {
         provider: PROVIDER,
-        mapping: Digest::default(),
+        policy: PolicyDigest::default(),
         username,
         uid: session,
         groups: &[],
@@ -42,7 +42,7 @@ fn sighting<'a>(username: &'a str, session: &'a str, issued_at: Timestamp) -> Si
 fn new_replica() -> Seen {
     let mut seen = Seen::new(NOW.add_seconds(-2 * WEEK));
     seen.providers = vec![PROVIDER.into()];
-    seen.mappings = vec![Digest::default()];
+    seen.mappings = PolicyDigest::default().mappings().into();
     seen
 }
 

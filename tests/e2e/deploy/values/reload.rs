@@ -187,13 +187,9 @@ fn job_has_every_probe_that_the_issuer_has() {
 
     for probe in ["startupProbe", "readinessProbe", "livenessProbe"] {
         assert!(rendered.pod()["containers"][0][probe].is_object());
-        let command = &container[probe]["exec"]["command"];
-        assert_eq!(
-            *command,
-            json!(["/gatepass-issuer", "--version"]),
-            "{probe}"
-        );
+        assert_eq!(container[probe]["exec"]["command"][0], "/gatepass-issuer");
     }
+    assert_ne!(container["readinessProbe"], container["livenessProbe"]);
 }
 
 #[test]

@@ -131,6 +131,10 @@ pub fn reserved_prefix(name: &str) -> Option<&'static str> {
         .find(|prefix| name.starts_with(prefix))
 }
 
+pub(super) fn has_any_prefix(name: &str, prefixes: &[String]) -> bool {
+    prefixes.iter().any(|prefix| name.starts_with(prefix))
+}
+
 /// Prefixes and validates a claim's value. `other_prefixes` are those of other identity providers.
 pub(super) fn validate_name(
     kind: NameKind,
@@ -152,7 +156,7 @@ pub(super) fn validate_name(
         Violation::Reserved(prefix)
     } else if kind == NameKind::Username && CLOUD_USERNAMES.contains(&name.as_str()) {
         Violation::CloudUsername
-    } else if other_prefixes.iter().any(|prefix| name.starts_with(prefix)) {
+    } else if has_any_prefix(&name, other_prefixes) {
         Violation::OtherProvider
     } else if name.starts_with(char::is_whitespace) || name.ends_with(char::is_whitespace) {
         Violation::SurroundingSpace

@@ -11,7 +11,7 @@ mod scene;
 use std::collections::{BTreeMap, BTreeSet};
 
 use changes::{Change, changes};
-use scene::Scene;
+use scene::{Scene, Stream};
 
 use super::*;
 
@@ -99,4 +99,15 @@ async fn reload_does_what_each_row_says() {
             "{edits:?}: {learned:?}"
         );
     }
+}
+
+#[tokio::test]
+async fn only_sudo_and_break_glass_end_at_their_expiry_if_nothing_changes() {
+    let mut scene = Scene::open().await;
+    scene.reopen().await;
+
+    scene.reload(&[]);
+
+    let expired = [Stream::SudoShell, Stream::EmergencyShell];
+    assert_eq!(scene.closed_after(11 * 3600), expired.into());
 }

@@ -158,7 +158,6 @@ impl Generator {
         let reloads = u32::from(reloads);
         let reload = (client.clone(), select(&Policy::ALL[..]))
             .prop_map(|((_, replica), policy)| Event::Reload(replica, policy));
-        let group = select(&GROUPS[..]).prop_map(Target::Group).boxed();
         let mut choices = vec![
             (6, log_in(user()).boxed()),
             (4 * streams, by_client(Event::HandOver)),
@@ -184,8 +183,8 @@ impl Generator {
             ),
             (2 * outages * names, Just(Event::Retry).boxed()),
             (4 * reloads, reload.boxed()),
-            (2 * reloads, command(group, Event::Block)),
-            (2 * reloads, Just(Event::Wait(660)).boxed()),
+            (4 * reloads, by_client(Event::OpenStream)),
+            (4 * reloads, Just(Event::Join(User::Ann, "dev")).boxed()),
             (4 * restarts, at_replica(Event::Restart)),
             (4 * outages, at_replica(Event::CutOff)),
             (4 * incidents, start_incident.boxed()),
@@ -202,7 +201,11 @@ impl Generator {
         }
         if let Some(Event::Reload(Replica(cluster, index), policy)) = self.events.last() {
             let other = Replica(*cluster, 1 - index);
-            choices.push((40, Just(Event::Reload(other, *policy)).boxed()));
+            let block = Event::Block(Target::Group("dev"), Selection::Only(*cluster), SHORT);
+            // This wait outlasts a certificate and either grace period.
+            for next in [Event::Reload(other, *policy), block, Event::Wait(730)] {
+                choices.push((40, Just(next).boxed()));
+            }
         }
         let repeats = self.earlier(|event| match event {
             Event::Block(target, selection, SHORT) => Some(Event::Block(target, selection, LONG)),

@@ -34,7 +34,7 @@ fn harmless(path: &'static str, value: impl serde::Serialize) -> Change {
         edits: vec![(path, json!(value))],
         closes_at_once: BTreeSet::new(),
         closes_after_expiry: BTreeSet::new(),
-        keeps_names: [Name::OfUser, Name::OfGroup, Name::OfJob].into(),
+        keeps_names: [Name::OfUser, Name::OfGroup, Name::OfJob, Name::UidOfJob].into(),
     }
 }
 
@@ -57,18 +57,22 @@ fn rule(path: &'static str, value: impl serde::Serialize) -> Change {
     expiring(&SHORT_LIVED, path, value)
 }
 
-/// A change that may also give a user other names. A block follows an account to its new name.
-fn mapping(path: &'static str, value: impl serde::Serialize) -> Change {
-    Change {
-        keeps_names: [Name::OfUser].into(),
-        ..rule(path, value)
-    }
+/// A change that may also rename a group or a job. A block follows a user's account to its new name.
+fn mapping(forgotten: Name, path: &'static str, value: impl serde::Serialize) -> Change {
+    let mut change = rule(path, value);
+    change.keeps_names.remove(&forgotten);
+    change
 }
 
 impl Change {
     /// The keys that the row sets.
     pub(super) fn keys(&self) -> Vec<String> {
         let (path, value) = &self.edits[0];
+        // A row that repeats every provider says nothing about the keys of one.
+        if *path == "authentication.jwt" {
+            return Vec::new();
+        }
+
         let names = path.split('.').filter(|it| it.parse::<usize>().is_err());
         keys_in(&Vec::from_iter(names).join("."), value)
     }
@@ -103,14 +107,46 @@ fn of_mappings() -> Vec<Change> {
     let from_subject = json!({"expression": "claims.sub"});
     let extra = json!([{"key": "example.com/subject", "valueExpression": "claims.sub"}]);
     vec![
-        mapping("authentication.jwt.claimMappings.username.claim", "sub"),
-        mapping("authentication.jwt.claimMappings.username.prefix", "new:"),
-        mapping("authentication.jwt.claimMappings.username", &from_subject),
-        mapping("authentication.jwt.claimMappings.groups.claim", "roles"),
-        mapping("authentication.jwt.claimMappings.groups.prefix", "new:"),
-        mapping("authentication.jwt.claimMappings.groups", &from_subject),
-        mapping("authentication.jwt.claimMappings.uid.claim", "sub"),
-        mapping("authentication.jwt.claimMappings.uid", &from_subject),
+        mapping(
+            Name::OfJob,
+            "authentication.jwt.claimMappings.username.claim",
+            "sub",
+        ),
+        mapping(
+            Name::OfJob,
+            "authentication.jwt.claimMappings.username.prefix",
+            "new:",
+        ),
+        mapping(
+            Name::OfJob,
+            "authentication.jwt.claimMappings.username",
+            &from_subject,
+        ),
+        mapping(
+            Name::OfGroup,
+            "authentication.jwt.claimMappings.groups.claim",
+            "roles",
+        ),
+        mapping(
+            Name::OfGroup,
+            "authentication.jwt.claimMappings.groups.prefix",
+            "new:",
+        ),
+        mapping(
+            Name::OfGroup,
+            "authentication.jwt.claimMappings.groups",
+            &from_subject,
+        ),
+        mapping(
+            Name::UidOfJob,
+            "authentication.jwt.claimMappings.uid",
+            json!({"claim": "oid"}),
+        ),
+        mapping(
+            Name::UidOfJob,
+            "authentication.jwt.claimMappings.uid",
+            &from_subject,
+        ),
         rule("authentication.jwt.claimMappings.extra", extra),
         rule("authentication.jwt.claimValidationRules.claim", "owner"),
         rule(
@@ -136,11 +172,29 @@ fn of_mappings() -> Vec<Change> {
 fn of_providers(scene: &Scene) -> Vec<Change> {
     let claims = json!({"iss": ISSUER, "sub": "a", "preferred_username": "a", "groups": ["b"]});
     let example = json!({"claims": claims, "username": "idp:a", "groups": ["b"]});
+    let with_second_provider = |username_prefix: &str, group_prefix: &str| {
+        let second = json!({
+            "issuer": {"url": OTHER_ISSUER, "audiences": [CLIENT]},
+            "claimMappings": {
+                "username": {"claim": "sub", "prefix": username_prefix},
+                "groups": {"claim": "groups", "prefix": group_prefix},
+            },
+        });
+        json!([scene.original["authentication"]["jwt"][0], second])
+    };
     vec![
         Change {
             keeps_names: BTreeSet::new(),
             ..closing(&LOGINS, "authentication.jwt.issuer.url", OTHER_ISSUER)
         },
+        // No name may begin with the prefix of another provider.
+        harmless("authentication.jwt", with_second_provider("idp:ci:", "ci:")),
+        expiring(
+            &[JobWatch],
+            "authentication.jwt",
+            with_second_provider("idp:j", "ci:"),
+        ),
+        rule("authentication.jwt", with_second_provider("ci:", "s")),
         // An attacker with the old CA's key may have supplied the provider's keys.
         rule(
             "authentication.jwt.issuer.certificateAuthority",
@@ -205,7 +259,13 @@ fn of_scopes(scene: &Scene) -> Vec<Change> {
 }
 
 fn of_recording() -> Vec<Change> {
+    let mut required_elsewhere = harmless("recording.mode", "required");
+    required_elsewhere
+        .edits
+        .push(("recording.only.namespaces", json!(["unused"])));
+
     vec![
+        required_elsewhere,
         closing(&[RecordedShell], "recording.recipients", [SUCCESSOR]),
         harmless("recording.recipients", [SUCCESSOR, LEAVER]),
         closing(&[RecordedShell], "recording", Value::Null),

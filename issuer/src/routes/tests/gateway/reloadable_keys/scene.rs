@@ -27,6 +27,7 @@ pub(super) enum Name {
     OfUser,
     OfGroup,
     OfJob,
+    UidOfJob,
 }
 
 /// The path of a key, in which a list without an index stands for its first item, and a new value.
@@ -34,7 +35,7 @@ pub(super) type Edit = (&'static str, Value);
 
 pub(super) struct Scene {
     fixture: GatewayFixture,
-    original: Value,
+    pub(super) original: Value,
     original_config: Arc<ActiveConfig>,
     clients: Vec<Client>,
     /// An installation with other keys and certificates.
@@ -84,6 +85,7 @@ fn with_every_feature(yaml: &str, kit: &Path) -> String {
     config["listen"]["tls"]["certificate"] = "serving-ca.crt".into();
 
     let provider = &mut config["authentication"]["jwt"][0];
+    provider["claimMappings"]["uid"] = json!({"expression": "'' + claims.sub"});
     provider["issuer"]["audiences"] = json!([CLIENT, "jobs", "spare", "unused"]);
     merge(
         provider,
@@ -213,6 +215,7 @@ impl Scene {
             (Name::OfUser, Target::User("idp:alice".into())),
             (Name::OfGroup, Target::Group("sre".into())),
             (Name::OfJob, Target::User("idp:job".into())),
+            (Name::UidOfJob, Target::Uid("job".into())),
         ];
 
         let statuses = &self.fixture.issuer.app.statuses;
