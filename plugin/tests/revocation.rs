@@ -239,6 +239,21 @@ fn fails_if_no_issuer_confirms_revocation() {
 }
 
 #[test]
+fn status_of_another_revocation_confirms_nothing() {
+    let home = OperatorHome::new();
+    home.write("prelude", r#"[ "$1" != get ] || : >document"#);
+
+    let run = home.run(&["revoke", "--user=alice"]);
+
+    assert_eq!(run.code, Some(1));
+    assert!(
+        run.stderr.contains("a different revocation"),
+        "{}",
+        run.stderr
+    );
+}
+
+#[test]
 fn dry_run_is_server_side_and_does_not_wait() {
     let home = OperatorHome::new();
     assert_eq!(

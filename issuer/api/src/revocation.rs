@@ -4,6 +4,7 @@ pub mod lift;
 mod reported;
 pub mod spread;
 pub mod status;
+pub mod stored;
 pub mod verdict;
 
 use serde::{Deserialize, Serialize};

@@ -200,7 +200,7 @@ impl StatusReporter {
     pub(crate) async fn status(&self, name: &str) -> Result<Option<Status>, String> {
         let object = get_if_exists(&self.clients.slow.api, name).await;
         let object = object.map_err(|error| error_message(&error))?;
-        Ok(object.map(|object| RevocationObject::new(object).status))
+        Ok(object.map(|object| RevocationObject::new(object).stored.status))
     }
 
     /// Waits until the replicas have written a new revocation's status, and returns it. The status
@@ -404,7 +404,7 @@ impl StatusReporter {
 /// `revoke` and the web page leave `loggedInBefore` unset. A restore, a logout and the replacement
 /// of a block set it.
 fn is_urgent(object: &RevocationObject, now: Timestamp) -> bool {
-    let is_new = now.since(object.created_at.unwrap_or(now)) <= MAX_URGENT_AGE;
+    let is_new = now.since(object.created_at().unwrap_or(now)) <= MAX_URGENT_AGE;
     let revocation = object.validate();
     is_new && revocation.is_ok_and(|it| it.spec().logged_in_before.is_none())
 }

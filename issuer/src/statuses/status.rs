@@ -205,7 +205,7 @@ impl ReplicaView<'_> {
         let Some(failure) = self.probe.as_ref().and_then(ProbeResult::proven_failure) else {
             return;
         };
-        if draft.object.created_at.unwrap_or(self.now) < self.now - MAX_WARNING_AGE {
+        if draft.object.created_at().unwrap_or(self.now) < self.now - MAX_WARNING_AGE {
             return;
         }
 
@@ -331,7 +331,7 @@ impl ReplicaView<'_> {
         AccountRule {
             name: &object.name,
             revocation,
-            created_at: object.created_at,
+            created_at: object.created_at(),
             status: &object.status,
             reported: &object.reported_accounts,
             known: &self.seen.accounts,

@@ -33,8 +33,7 @@ use gatepass_client::os::runtime::block_on;
 use gatepass_client::os::terminal::Ui;
 use gatepass_client::text::escape::Escaped;
 use gatepass_terminal::Screen;
-use overview::ObjectList;
-use store::Kubectl;
+use store::{Kubectl, ObjectList};
 use time::format_description::well_known::Rfc3339;
 use time::{Duration, OffsetDateTime};
 
@@ -271,7 +270,7 @@ pub fn revocations(
 
         // If a script named kubectl has added text of its own, show kubectl's table instead.
         if let Ok(ObjectList { items }) = serde_json::from_slice(&json) {
-            let objects = items.iter().map(|item| (None, item));
+            let objects = items.into_iter().map(|item| (None, item));
             let table = overview::render(objects, clock.now(), screen);
             return write!(out, "{table}").map_err(Error::Output);
         }

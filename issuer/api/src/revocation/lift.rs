@@ -4,19 +4,18 @@
 //! them before it deletes a block. If a block ends in another way, the issuer creates them.
 //! Deleting those too undoes the block in full.
 
-use serde::Deserialize as _;
 use serde_json::Value;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use super::status::Status;
+use super::stored::{ISSUER_REPLACEMENT_PREFIX, REPLACEMENT_PREFIX, StoredRevocation};
 use super::{LOGIN_LEEWAY, MAX_SESSION_SECONDS, RevocationSpec, Target};
 
 /// The start of the name of each revocation that replaces a block.
-pub const NAME_PREFIX: &str = "lifted-";
-/// The start of the name of each replacement that an issuer creates. Unlike other revocations,
-/// these admit a credential without a login time, whose user could not log in again.
-pub const ISSUER_NAME_PREFIX: &str = "lifted-by-issuer-";
+pub const NAME_PREFIX: &str = REPLACEMENT_PREFIX;
+/// The start of the name of each replacement that an issuer creates.
+pub const ISSUER_NAME_PREFIX: &str = ISSUER_REPLACEMENT_PREFIX;
 
 const REASON: &str = "this login is from before a block was lifted";
 
@@ -32,11 +31,11 @@ pub fn replacement(target: Target, end: i64) -> RevocationSpec {
     }
 }
 
-/// The revocations that must exist before these objects are deleted at `now`. There are none unless
-/// an object is a block. They also deny what the deleted plain revocations of their targets did.
-pub fn replacements(objects: &[Value], now: i64) -> Vec<RevocationSpec> {
+/// The revocations that must exist before `deleted` are deleted at `now`. There are none unless one
+/// of those is a block. They also deny what the deleted plain revocations of their targets did.
+pub fn replacements_of(deleted: &[StoredRevocation], now: i64) -> Vec<RevocationSpec> {
     let mut targets = Vec::new();
-    let blocks = objects.iter().filter(|object| is_block(object));
+    let blocks = deleted.iter().filter(|it| it.is_block());
     for target in blocks.flat_map(targets_of) {
         if !targets.contains(&target) {
             targets.push(target);
@@ -44,49 +43,35 @@ pub fn replacements(objects: &[Value], now: i64) -> Vec<RevocationSpec> {
     }
 
     let replace = |target: Target| {
-        let of_target = objects.iter().filter(|it| targets_of(it).contains(&target));
-        let end = of_target.filter_map(|it| last_denied_login(it, now)).max();
-        replacement(target, end.unwrap_or(now))
+        let of_target = deleted.iter().filter(|it| targets_of(it).contains(&target));
+        let ends = of_target.filter_map(|it| it.lifetime().last_denied_login(now));
+        let end = ends.max().unwrap_or(now);
+        replacement(target, end)
     };
     targets.into_iter().map(replace).collect()
 }
 
+/// Like [`replacements_of`], for `Revocation` objects.
+pub fn replacements(objects: &[Value], now: i64) -> Vec<RevocationSpec> {
+    let deleted = Vec::from_iter(objects.iter().map(StoredRevocation::from_object));
+    replacements_of(&deleted, now)
+}
+
 /// Whether a `Revocation` object is a block, even an expired one.
 pub fn is_block(object: &Value) -> bool {
-    object["spec"]["blockIssuance"] == true
+    StoredRevocation::from_object(object).is_block()
 }
 
 /// Whether a `Revocation` object has expired at `now`.
 pub fn is_expired(object: &Value, now: i64) -> bool {
-    parse_time(&object["spec"]["expiresAt"]).is_some_and(|expiry| expiry <= now)
+    let lifetime = StoredRevocation::from_object(object).lifetime();
+    lifetime.is_expired(now)
 }
 
 /// The issuer ignores an object without a valid target.
-fn targets_of(object: &Value) -> Vec<Target> {
-    let status = Status::deserialize(&object["status"]).unwrap_or_default();
-    Target::deserialize(&object["spec"]["target"])
-        .map_or(Vec::new(), |target| targets(&target, &status))
-}
-
-/// The latest login, until `now`, that the object denies.
-fn last_denied_login(object: &Value, now: i64) -> Option<i64> {
-    let spec = &object["spec"];
-    if is_block(object) {
-        // A block that has expired has already admitted the later logins.
-        return Some(parse_time(&spec["expiresAt"]).map_or(now, |expiry| expiry.min(now)));
-    }
-    if is_expired(object, now) {
-        return None;
-    }
-
-    let created_at = || parse_time(&object["metadata"]["creationTimestamp"]);
-    let logged_in_before = parse_time(&spec["loggedInBefore"]).or_else(created_at)?;
-    Some(now.min(logged_in_before + LOGIN_LEEWAY))
-}
-
-fn parse_time(value: &Value) -> Option<i64> {
-    let time = OffsetDateTime::parse(value.as_str()?, &Rfc3339).ok()?;
-    Some(time.unix_timestamp())
+fn targets_of(revocation: &StoredRevocation) -> Vec<Target> {
+    let target = revocation.target();
+    target.map_or(Vec::new(), |target| targets(target, &revocation.status))
 }
 
 fn format_time(seconds: i64) -> Option<String> {
@@ -132,8 +117,8 @@ mod tests {
 
     /// The target and the `loggedInBefore` of each replacement, for a deletion on 5 January.
     fn replace(objects: &[Value]) -> Value {
-        let now = parse_time(&json!("2027-01-05T12:00:00Z")).unwrap();
-        let specs = replacements(objects, now).into_iter();
+        let now = OffsetDateTime::parse("2027-01-05T12:00:00Z", &Rfc3339).unwrap();
+        let specs = replacements(objects, now.unix_timestamp()).into_iter();
         specs
             .map(|spec| json!([spec.target, spec.logged_in_before]))
             .collect()

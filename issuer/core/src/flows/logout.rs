@@ -2,6 +2,7 @@
 //! provider with a logout token.
 
 use gatepass_api::path;
+use gatepass_api::revocation::stored::{BACKCHANNEL_LOGOUT_PREFIX, LOGOUT_PREFIX};
 use gatepass_api::revocation::{LOGIN_LEEWAY, RevocationSpec, Subject, Target, subject_id_of};
 
 use crate::audit_context::AuditContext;
@@ -67,11 +68,12 @@ pub fn is_logout_name(name: &str, target: &Target) -> bool {
 }
 
 fn session_logout_name(session: &str) -> String {
-    format!("logout-{session}")
+    format!("{LOGOUT_PREFIX}{session}")
 }
 
 fn backchannel_logout_name(issuer: &str, subject: &str) -> String {
-    format!("backchannel-{}", ids::subject_id(issuer, subject))
+    let subject_id = ids::subject_id(issuer, subject);
+    format!("{BACKCHANNEL_LOGOUT_PREFIX}{subject_id}")
 }
 
 impl Cluster {

@@ -10,21 +10,15 @@ pub mod accounts;
 mod cache;
 mod view;
 
-use std::time::Duration;
-
 pub use cache::{CacheWriter, MAX_VIEW_AGE, Mode, RevocationCache, StaleView};
 use gatepass_api::revocation::lift::ISSUER_NAME_PREFIX;
 use gatepass_api::revocation::status::Account;
-use gatepass_api::revocation::{
-    MAX_REASON, MAX_SESSION_SECONDS, RevocationSpec, Target, TargetError,
-};
+use gatepass_api::revocation::stored::Lifetime;
+use gatepass_api::revocation::{MAX_REASON, RevocationSpec, Target, TargetError};
 pub use view::{Denial, IssuanceDenial, LoginSession, Principal, RevocationView};
 
 use crate::timestamp::Timestamp;
 use crate::token::ids;
-
-/// The maximum configurable `session.maxAge`.
-const MAX_SESSION_AGE: Duration = Duration::from_secs(MAX_SESSION_SECONDS);
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SpecError {
@@ -48,10 +42,7 @@ pub enum SpecError {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ValidRevocation<'a> {
     spec: &'a RevocationSpec,
-    logged_in_before: Timestamp,
-    /// The object's creation, or its `loggedInBefore` if that is earlier, as after a restore.
-    began_at: Timestamp,
-    expires_at: Option<Timestamp>,
+    lifetime: Lifetime,
     accounts: &'a [Account],
 }
 
@@ -68,30 +59,23 @@ impl<'a> ValidRevocation<'a> {
             return Err(SpecError::BlockWithCredentialId);
         }
 
-        let parse_time = |text: &Option<String>, name| {
-            text.as_deref()
-                .map(|text| Timestamp::parse_rfc3339(text).ok_or(SpecError::Time(name)))
-                .transpose()
-        };
-        let logged_in_before = parse_time(&spec.logged_in_before, "loggedInBefore")?;
-        let expires_at = parse_time(&spec.expires_at, "expiresAt")?;
+        for (time, name) in [
+            (&spec.logged_in_before, "loggedInBefore"),
+            (&spec.expires_at, "expiresAt"),
+        ] {
+            if let Some(time) = time {
+                Timestamp::parse_rfc3339(time).ok_or(SpecError::Time(name))?;
+            }
+        }
 
-        // By default, a session's revocation expires after the longest possible session, regardless
-        // of `session.maxAge`.
-        let session_end = match (&spec.target, created) {
-            (Target::Session(_), Some(created)) => Some(created + MAX_SESSION_AGE),
-            _ => None,
-        };
-
-        let logged_in_before = logged_in_before
-            .or(created)
-            .ok_or(SpecError::NoLoggedInBefore)?;
+        let lifetime = Lifetime::new(spec, created.map(Timestamp::to_unix));
+        if lifetime.logged_in_before().is_none() {
+            return Err(SpecError::NoLoggedInBefore);
+        }
 
         Ok(Self {
             spec,
-            logged_in_before,
-            began_at: logged_in_before.min(created.unwrap_or(Timestamp::MAX)),
-            expires_at: expires_at.or(session_end),
+            lifetime,
             accounts: &[],
         })
     }
@@ -126,26 +110,16 @@ impl<'a> ValidRevocation<'a> {
 
     /// When the revocation expires; `None` if it lasts until it is deleted.
     pub fn expires_at(&self) -> Option<Timestamp> {
-        self.expires_at
+        self.lifetime.expires_at().map(Timestamp::from_unix)
     }
 
     pub fn is_expired(&self, now: Timestamp) -> bool {
-        self.expires_at.is_some_and(|end| end <= now)
-    }
-
-    /// When a block ends. The logins from before then stay denied for as long as they can last.
-    /// `None` unless this is a block that expires after it begins.
-    fn block_end(&self) -> Option<Timestamp> {
-        self.expires_at
-            .filter(|end| self.spec.block_issuance && *end > self.began_at)
+        self.lifetime.is_expired(now.to_unix())
     }
 
     /// When the revocation denies nothing any longer.
     fn obsolete_at(&self) -> Timestamp {
-        match self.block_end() {
-            Some(end) => end + MAX_SESSION_AGE,
-            None => self.expires_at.unwrap_or(Timestamp::MAX),
-        }
+        time_or_never(self.lifetime.obsolete_at())
     }
 
     /// Whether the revocation can be deleted without giving any user access.
@@ -155,8 +129,17 @@ impl<'a> ValidRevocation<'a> {
 
     /// The latest login time that is denied, before the leeway for clock skew is added.
     pub fn logged_in_before(&self) -> Timestamp {
-        self.logged_in_before
+        time_or_never(self.lifetime.logged_in_before())
     }
+
+    /// The same with that leeway.
+    fn login_cutoff(&self) -> Timestamp {
+        time_or_never(self.lifetime.login_cutoff())
+    }
+}
+
+fn time_or_never(seconds: Option<i64>) -> Timestamp {
+    seconds.map_or(Timestamp::MAX, Timestamp::from_unix)
 }
 
 /// The name of the revocation with which an issuer replaces the blocks of `target`. Each target has

@@ -8,8 +8,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use gatepass_api::revocation::lift::{self, NAME_PREFIX};
-use gatepass_api::revocation::{RevocationSpec, Target};
+use gatepass_api::revocation::{RevocationSpec, Target, lift};
 use gatepass_core::policy::revocation::{RevocationView, ValidRevocation, replacement_name};
 use gatepass_core::timestamp::Timestamp;
 use tokio::time::Instant;
@@ -18,9 +17,6 @@ use super::revocation_object::RevocationObject;
 
 /// How long before a block's deletion `unrevoke` may have read the time for its replacements.
 const MAX_LIFT_DURATION: Duration = Duration::from_mins(1);
-/// Ends the name that a replacement has in the view until it is stored. An earlier one may be
-/// stored under its real name.
-const UNSTORED_SUFFIX: &str = "-unstored";
 
 #[derive(Default)]
 pub(super) struct Blocks {
@@ -72,7 +68,7 @@ pub(super) struct Replacement {
 
 impl ListedBlocks {
     pub(super) fn add(&mut self, object: &RevocationObject) {
-        if is_block(object) {
+        if is_valid_block(object) {
             self.0.insert(object.name.clone(), compact(object));
         } else {
             self.0.remove(&object.name);
@@ -90,11 +86,12 @@ impl Blocks {
         moment: Moment,
     ) {
         let old = self.known.remove(name);
-        let block = new.filter(|object| is_block(object)).map(compact);
+        let block = new.filter(|object| is_valid_block(object)).map(compact);
         self.follow(old, block, view, moment);
 
-        if name.starts_with(NAME_PREFIX)
-            && let Some(target) = new.and_then(RevocationObject::target)
+        if let Some(new) = new
+            && new.kind().is_replacement()
+            && let Some(target) = new.target()
         {
             let name = replacement_name(target);
             let unstored = self.unstored.get(&name);
@@ -154,7 +151,7 @@ impl Blocks {
     /// Stops enforcing a replacement, because `view` has an object in its place.
     pub(super) fn forget(&mut self, name: &str, view: &mut RevocationView) {
         if let Some(replacement) = self.unstored.remove(name) {
-            view.remove(&format!("{name}{UNSTORED_SUFFIX}"), &replacement.target);
+            view.remove_unstored(&replacement.target);
         }
     }
 
@@ -179,7 +176,7 @@ impl Blocks {
             return;
         };
         // An object that was edited may have been a plain revocation at first.
-        let unedited_since = object.created_at.filter(|_| object.generation <= Some(1));
+        let unedited_since = object.created_at().filter(|_| object.generation <= Some(1));
         let began_at = began_at.or(unedited_since).unwrap_or(moment.now);
         self.known
             .insert(object.name.clone(), KnownBlock { object, began_at });
@@ -254,22 +251,19 @@ impl Replacement {
     }
 
     fn is_needless(&self, view: &RevocationView, now: Timestamp) -> bool {
-        let names = view.revocations_denying(&self.target, self.required_end, now);
-        names
-            .iter()
-            .any(|name| name.starts_with(NAME_PREFIX) && !name.ends_with(UNSTORED_SUFFIX))
+        view.has_stored_replacement(&self.target, self.required_end, now)
     }
 
     fn enforce(&self, name: &str, view: &mut RevocationView) {
         let spec = lift::replacement(self.target.clone(), self.end.to_unix());
         if let Ok(revocation) = ValidRevocation::new(&spec, Some(self.end)) {
-            view.insert(&format!("{name}{UNSTORED_SUFFIX}"), &revocation);
+            view.insert_unstored(name, &revocation);
         }
     }
 }
 
-fn is_block(object: &RevocationObject) -> bool {
-    object.validate().is_ok_and(|it| it.spec().block_issuance)
+fn is_valid_block(object: &RevocationObject) -> bool {
+    object.is_block() && object.validate().is_ok()
 }
 
 fn is_obsolete(object: &RevocationObject, now: Timestamp) -> bool {
@@ -277,13 +271,13 @@ fn is_obsolete(object: &RevocationObject, now: Timestamp) -> bool {
 }
 
 fn expiry_of(object: &RevocationObject) -> Timestamp {
-    let expiry = object.validate().ok().and_then(|it| it.expires_at());
-    expiry.unwrap_or(Timestamp::MAX)
+    let expiry = object.lifetime().expires_at();
+    expiry.map_or(Timestamp::MAX, Timestamp::from_unix)
 }
 
 /// A copy without the conditions, which take most of an object's memory.
 fn compact(object: &RevocationObject) -> RevocationObject {
     let mut object = object.clone();
-    object.status.conditions = Vec::new();
+    object.stored.status.conditions = Vec::new();
     object
 }

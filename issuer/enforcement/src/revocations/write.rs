@@ -128,7 +128,7 @@ impl Writer {
                 continue;
             };
             let existing = RevocationObject::new(old.clone());
-            if existing.target() != Some(&spec.target) {
+            if !existing.spec().is_ok_and(|old| old.target == spec.target) {
                 return Err(WriteError::TargetMismatch(name.to_owned()));
             }
             let new = ValidRevocation::new(spec, None)

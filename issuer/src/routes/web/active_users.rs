@@ -22,7 +22,7 @@ use gatepass_core::flows::credential::GatewayCredential;
 use gatepass_enforcement::gateway::{CredentialSource, Rejection};
 use gatepass_escape::check_typed_name;
 use page::{ActiveUsersPage, Lists};
-use result::{ActionResult, StoredRevocation};
+use result::{ActionResult, CreatedRevocation};
 use tokio::time::timeout;
 use url::form_urlencoded::Serializer;
 
@@ -114,7 +114,7 @@ pub(super) async fn revoke(
     let settled = browser.app.statuses.settled_status(&name);
     let _settled = timeout(CONFIRMATION_TIMEOUT + SETTLE_TIME, settled).await;
 
-    let stored = StoredRevocation {
+    let stored = CreatedRevocation {
         session: operator.session_id().to_owned(),
         name,
         spec,
@@ -189,7 +189,7 @@ async fn render_page(browser: &BrowserRequest) -> Result<Response, EarlyResponse
 }
 
 async fn read_result(browser: &BrowserRequest, viewer: &GatewayCredential) -> Option<ActionResult> {
-    let stored = StoredRevocation::decode(browser, viewer.session_id())?;
+    let stored = CreatedRevocation::decode(browser, viewer.session_id())?;
 
     let status = timeout(READ_TIMEOUT, browser.app.statuses.status(&stored.name)).await;
     Some(stored.describe(status.unwrap_or_else(|_| Err(NO_RESPONSE.into()))))

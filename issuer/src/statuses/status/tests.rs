@@ -126,7 +126,7 @@ impl Fixture {
             self.update(0).is_none() && self.update(1).is_none(),
             "the replicas overwrite each other"
         );
-        self.parsed().status
+        self.parsed().stored.status
     }
 
     fn verdict(&mut self) -> Verdict {

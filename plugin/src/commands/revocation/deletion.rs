@@ -4,16 +4,16 @@ use std::io::Write;
 use std::time::Duration;
 
 use gatepass_api::revocation::spread::companion_name;
+use gatepass_api::revocation::stored::StoredRevocation;
 use gatepass_client::error::Error;
 use gatepass_client::os::runtime::block_on;
 use gatepass_terminal::Screen;
-use serde_json::{Value, json};
+use serde_json::json;
 use time::OffsetDateTime;
 use tokio::time::{Instant, sleep};
 
-use super::lift::{self, name_of};
 use super::store::{Kubectl, Store};
-use super::{RevocationError, targets, typed};
+use super::{RevocationError, lift, targets, typed};
 use crate::cli::UnrevokeArgs;
 use crate::command_line::CommandLine;
 
@@ -40,7 +40,7 @@ pub fn unrevoke(command: &UnrevokeArgs, out: &mut impl Write) -> Result<(), Erro
         let objects = find(&kubectl, command).await?;
 
         // kubectl reports a given name that does not exist.
-        let found = objects.iter().map(|object| name_of(object).to_owned());
+        let found = objects.iter().map(|object| object.name.clone());
         let mut names = Vec::from_iter(found.filter(|name| !command.names.contains(name)));
         names.extend_from_slice(&command.names);
         delete(&kubectl, &objects, &names, &replacement_name).await
@@ -67,12 +67,12 @@ pub fn unrevoke(command: &UnrevokeArgs, out: &mut impl Write) -> Result<(), Erro
 async fn find(
     kubectl: &Kubectl<'_>,
     command: &UnrevokeArgs,
-) -> Result<Vec<Value>, RevocationError> {
+) -> Result<Vec<StoredRevocation>, RevocationError> {
     if !command.names.is_empty() {
         // A script named kubectl could return more than it was asked for.
         let names = with_companions(&command.names);
         let mut objects = kubectl.get(&names).await?;
-        objects.retain(|object| names.iter().any(|name| name == name_of(object)));
+        objects.retain(|object| names.contains(&object.name));
         return Ok(objects);
     }
 
@@ -95,7 +95,7 @@ pub(super) fn with_companions(names: &[String]) -> Vec<String> {
 /// Replaces the blocks among `objects`, and then deletes the named revocations.
 pub(super) async fn delete<S: Store>(
     store: &S,
-    objects: &[Value],
+    objects: &[StoredRevocation],
     names: &[String],
     replacement_name: &str,
 ) -> Result<Deletion, S::Error> {

@@ -1,11 +1,10 @@
 //! What `unrevoke` deletes, and what it [puts in the place of a block](gatepass_api::revocation::lift).
 //! One context and many share these rules.
 
-use gatepass_api::revocation::lift::{self, NAME_PREFIX, is_block};
+use gatepass_api::revocation::lift::{self, NAME_PREFIX};
+use gatepass_api::revocation::stored::StoredRevocation;
 use gatepass_api::revocation::{Revocation, Target};
 use gatepass_client::error::Error;
-use gatepass_client::os::clock::from_rfc3339;
-use serde_json::{Value, json};
 use time::OffsetDateTime;
 
 use super::random_suffix;
@@ -17,21 +16,9 @@ pub(super) const RESOLUTION: std::time::Duration = std::time::Duration::from_sec
 
 /// Whether `unrevoke` selects the object by one of these targets. It skips the replacements of a
 /// block, or a repeated command would let the earlier logins in.
-pub(super) fn has_target(object: &Value, targets: &[Target]) -> bool {
-    let is_target = |target| json!(target) == object["spec"]["target"];
-    targets.iter().any(is_target) && !is_replacement(object)
-}
-
-pub(super) fn is_replacement(object: &Value) -> bool {
-    !is_block(object) && name_of(object).starts_with(NAME_PREFIX)
-}
-
-pub(super) fn name_of(object: &Value) -> &str {
-    object["metadata"]["name"].as_str().unwrap_or_default()
-}
-
-pub(super) fn creation_time(object: &Value) -> Option<OffsetDateTime> {
-    from_rfc3339(object["metadata"]["creationTimestamp"].as_str()?)
+pub(super) fn has_target(revocation: &StoredRevocation, targets: &[Target]) -> bool {
+    let is_target = revocation.target().is_some_and(|it| targets.contains(it));
+    is_target && !revocation.kind().is_replacement()
 }
 
 /// The start of the replacements' names, which is the same in every cluster.
@@ -40,8 +27,12 @@ pub(super) fn new_name() -> Result<String, Error> {
 }
 
 /// The revocations that replace the blocks among `objects`, if those are deleted at `now`.
-pub(super) fn replacements(name: &str, objects: &[Value], now: OffsetDateTime) -> Vec<Revocation> {
-    let specs = lift::replacements(objects, now.unix_timestamp());
+pub(super) fn replacements(
+    name: &str,
+    objects: &[StoredRevocation],
+    now: OffsetDateTime,
+) -> Vec<Revocation> {
+    let specs = lift::replacements_of(objects, now.unix_timestamp());
     (1..)
         .zip(specs)
         .map(|(number, spec)| Revocation::new(format!("{name}-{number}"), spec))
@@ -50,20 +41,20 @@ pub(super) fn replacements(name: &str, objects: &[Value], now: OffsetDateTime) -
 
 /// The names of the blocks in `stored` that still refuse the logins of a deleted block's target.
 pub(super) fn remaining_blocks(
-    deleted: &[Value],
-    stored: &[Value],
+    deleted: &[StoredRevocation],
+    stored: &[StoredRevocation],
     now: OffsetDateTime,
 ) -> Vec<String> {
-    let had_target = |target: &Value| {
-        let mut blocks = deleted.iter().filter(|object| is_block(object));
-        blocks.any(|block| block["spec"]["target"] == *target)
+    let had_target = |target: Option<&Target>| {
+        let mut blocks = deleted.iter().filter(|it| it.is_block());
+        blocks.any(|block| block.target() == target)
     };
 
     stored
         .iter()
-        .filter(|object| is_block(object) && !lift::is_expired(object, now.unix_timestamp()))
-        .filter(|block| had_target(&block["spec"]["target"]))
-        .map(|block| name_of(block).to_owned())
+        .filter(|it| it.is_block() && !it.lifetime().is_expired(now.unix_timestamp()))
+        .filter(|block| had_target(block.target()))
+        .map(|block| block.name.clone())
         .collect()
 }
 
@@ -86,6 +77,7 @@ pub(super) fn describe(undo: &CommandLine, lift_others: Option<&CommandLine>) ->
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
     use time::macros::datetime;
 
     use super::*;
@@ -93,10 +85,10 @@ mod tests {
     #[test]
     fn only_unexpired_blocks_of_the_same_target_remain() {
         let object = |name: &str, group: &str, is_block: bool, expiry: Option<&str>| {
-            json!({
+            StoredRevocation::from_object(&json!({
                 "metadata": {"name": name},
                 "spec": {"target": {"group": group}, "blockIssuance": is_block, "expiresAt": expiry},
-            })
+            }))
         };
         let deleted = [object("deleted", "dev", true, None)];
         let stored = [

@@ -1,55 +1,35 @@
 //! The table that `revocations` shows at a terminal.
 
-use gatepass_api::pruned::PrunedJson;
-use gatepass_api::revocation::lift::is_block;
-use gatepass_api::revocation::status::Status;
+use gatepass_api::revocation::stored::{Kind, StoredRevocation};
 use gatepass_api::revocation::{CHECKED, Target, UNKNOWN_NAME};
-use gatepass_client::os::clock::from_rfc3339;
 use gatepass_terminal::{Screen, Tone};
-use serde::{Deserialize, Deserializer};
-use serde_json::Value;
 use time::{Duration, OffsetDateTime};
 
-use super::lift::{is_replacement, name_of};
 use crate::output::cell;
 
 const TITLES: [&str; 6] = ["NAME", "TARGET", "BLOCK", "EXPIRES", "STATUS", "REASON"];
 const GAP: usize = 2;
 
-/// The issuer names the revocations for logouts with these prefixes.
-const LOGOUT_PREFIXES: [&str; 2] = ["logout-", "backchannel-"];
-
-/// A Kubernetes list. Its items stay untyped, so that they are printed with every field that
-/// kubectl shows.
-#[derive(Deserialize)]
-pub(super) struct ObjectList {
-    #[serde(deserialize_with = "pruned_items")]
-    pub(super) items: Vec<Value>,
-}
-
-fn pruned_items<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Value>, D::Error> {
-    let items = Vec::<PrunedJson>::deserialize(deserializer)?;
-    Ok(items.into_iter().map(|item| item.0).collect())
-}
-
 /// Lists blocks first, and only sums up logouts and lifted blocks. In a fleet, each object has its
 /// cluster's name.
-pub(super) fn render<'a>(
-    objects: impl Iterator<Item = (Option<String>, &'a Value)>,
+pub(super) fn render(
+    objects: impl Iterator<Item = (Option<String>, StoredRevocation)>,
     now: OffsetDateTime,
     screen: Screen,
 ) -> String {
     let (logouts, mut listed): (Vec<_>, Vec<_>) =
-        objects.partition(|(_, object)| is_logout(object));
-    let has_lifted = listed.iter().any(|(_, object)| is_replacement(object));
-    listed.retain(|(_, object)| !is_replacement(object));
-    listed.sort_by_key(|(_, object)| !is_block(object));
+        objects.partition(|(_, object)| object.kind() == Kind::Logout);
+    let has_lifted = listed
+        .iter()
+        .any(|(_, object)| object.kind().is_replacement());
+    listed.retain(|(_, object)| !object.kind().is_replacement());
+    listed.sort_by_key(|(_, object)| !object.is_block());
 
     let is_fleet = listed.iter().any(|(cluster, _)| cluster.is_some());
     let titles = Vec::from_iter(is_fleet.then_some("CLUSTER").into_iter().chain(TITLES));
     let rows: Vec<_> = listed
         .into_iter()
-        .map(|(cluster, object)| row(cluster, object, now, screen))
+        .map(|(cluster, object)| row(cluster, &object, now, screen))
         .collect();
 
     let mut footer = String::new();
@@ -70,30 +50,24 @@ pub(super) fn render<'a>(
     screen.table(&titles, &rows, GAP) + &footer
 }
 
-fn is_logout(object: &Value) -> bool {
-    let name = name_of(object);
-    !is_block(object) && LOGOUT_PREFIXES.iter().any(|start| name.starts_with(start))
-}
-
 fn row(
     cluster: Option<String>,
-    object: &Value,
+    object: &StoredRevocation,
     now: OffsetDateTime,
     screen: Screen,
 ) -> Vec<String> {
-    let spec = &object["spec"];
-    let target = match Target::deserialize(&spec["target"]) {
-        Ok(Target::Subject(account)) => {
+    let target = match object.target() {
+        Some(Target::Subject(account)) => {
             format!("subject {} at {}", account.subject, account.issuer)
         }
-        Ok(target) => format!("{} {}", target.kind(), target.value()),
-        Err(_) => "unknown".into(),
+        Some(target) => format!("{} {}", target.kind(), target.value()),
+        None => "unknown".into(),
     };
-    let expiry = spec["expiresAt"].as_str().and_then(from_rfc3339);
+    let expiry = object.lifetime().expires_at();
+    let expiry = expiry.and_then(|expiry| OffsetDateTime::from_unix_timestamp(expiry).ok());
     let expiry = expiry.map(|expiry| describe_expiry(expiry - now));
 
-    let status = Status::deserialize(&object["status"]).unwrap_or_default();
-    let (status, tone) = match status.reason() {
+    let (status, tone) = match object.status.reason() {
         CHECKED => (CHECKED, Tone::Success),
         UNKNOWN_NAME => (UNKNOWN_NAME, Tone::Warning),
         "" => ("unconfirmed", Tone::Failure),
@@ -101,12 +75,12 @@ fn row(
     };
 
     let cells = [
-        cell(name_of(object)),
+        cell(&object.name),
         cell(target),
-        cell(if is_block(object) { "yes" } else { "no" }),
+        cell(if object.is_block() { "yes" } else { "no" }),
         cell(expiry.unwrap_or_default()),
         screen.paint(tone, &cell(status)),
-        cell(spec["reason"].as_str().unwrap_or_default()),
+        cell(object.reason().unwrap_or_default()),
     ];
     cluster.map(cell).into_iter().chain(cells).collect()
 }
@@ -123,7 +97,7 @@ fn describe_expiry(remaining: Duration) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
     use time::macros::datetime;
 
     use super::*;
@@ -143,7 +117,8 @@ mod tests {
     }
 
     fn table(cluster: Option<&str>, objects: &[Value], columns: usize) -> String {
-        let objects = objects.iter().map(|item| (cluster.map(Into::into), item));
+        let objects = objects.iter().map(StoredRevocation::from_object);
+        let objects = objects.map(|item| (cluster.map(Into::into), item));
         let now = datetime!(2027-01-01 00:00 UTC);
         render(objects, now, Screen::with_columns(columns))
     }
@@ -168,6 +143,14 @@ mod tests {
         group-a        group dev  no     -        unconfirmed  -
         2 logouts are not shown. For the whole table, add -o wide.
         ");
+    }
+
+    #[test]
+    fn shows_the_default_expiry_of_a_session() {
+        let metadata = json!({"name": "session-a", "creationTimestamp": "2026-12-31T00:00:00Z"});
+        let objects = [json!({"metadata": metadata, "spec": {"target": {"session": "s"}}})];
+
+        assert!(table(None, &objects, 80).contains("in 29d"));
     }
 
     #[test]

@@ -8,13 +8,21 @@ use std::time::Duration;
 
 use gatepass_api::revocation::Revocation;
 use gatepass_api::revocation::status::Status;
+use gatepass_api::revocation::stored::StoredRevocation;
 pub(super) use kubectl::Kubectl;
+use serde::Deserialize;
 use serde_json::Value;
 use time::OffsetDateTime;
 
 /// Any user can try to read this. It differs from the path of [`Store::may_list`], because an API
 /// server caches its decisions.
 const PROBE_PATH: &str = "/api/v1/namespaces/default";
+
+/// A Kubernetes list.
+#[derive(Deserialize)]
+pub(super) struct ObjectList<T = StoredRevocation> {
+    pub(super) items: Vec<T>,
+}
 
 pub(super) trait Store {
     type Error;
@@ -31,12 +39,24 @@ pub(super) trait Store {
         timeout: Duration,
     ) -> Result<(), String>;
 
-    async fn status(&self, revocation: &Revocation) -> Result<Status, String>;
+    /// Returns `None` if the revocation cannot be read, and the operator has been told why.
+    async fn read(&self, name: &str) -> Result<Option<StoredRevocation>, String>;
 
-    async fn list(&self) -> Result<Vec<Value>, Self::Error>;
+    /// The status of a revocation that this command has created.
+    async fn status(&self, revocation: &Revocation) -> Result<Status, String> {
+        let Some(stored) = self.read(&revocation.metadata.name).await? else {
+            return Ok(Status::default());
+        };
+        if !stored.has_effect_of(&revocation.spec) {
+            return Err("the cluster has a different revocation with the same name".into());
+        }
+        Ok(stored.status)
+    }
+
+    async fn list(&self) -> Result<Vec<StoredRevocation>, Self::Error>;
 
     /// Like [`Self::list`], for an operator who need not have that permission.
-    async fn try_list(&self) -> Option<Vec<Value>> {
+    async fn try_list(&self) -> Option<Vec<StoredRevocation>> {
         self.list().await.ok()
     }
 
@@ -51,4 +71,8 @@ pub(super) trait Store {
 
     /// Whether the cluster refuses the operator's credential as revoked.
     async fn refuses_credential(&self) -> bool;
+}
+
+fn creation_time(revocation: &StoredRevocation) -> Option<OffsetDateTime> {
+    OffsetDateTime::from_unix_timestamp(revocation.created_at?).ok()
 }

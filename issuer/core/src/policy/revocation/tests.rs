@@ -1,3 +1,5 @@
+use std::time::Duration;
+
 use gatepass_api::revocation::{Subject, Target};
 
 use super::*;
@@ -536,4 +538,28 @@ fn expired_block_denies_only_the_logins_from_before_its_end() {
     assert_eq!(denial("former-name", Some(NOW)), Some(Some(end)));
     assert_eq!(denial("ann", Some(end.add_seconds(1))), None);
     assert_eq!(denial("ann", None), None, "a foreign credential");
+}
+
+#[test]
+fn unstored_replacement_is_never_taken_for_the_object_with_its_name() {
+    const NAME: &str = "lifted-by-issuer-a";
+    let alice = Target::User("alice".into());
+    let spec = gatepass_api::revocation::lift::replacement(alice.clone(), NOW.to_unix());
+    let replacement = ValidRevocation::new(&spec, Some(NOW)).unwrap();
+    let mut view = RevocationView::default();
+
+    view.insert_unstored(NAME, &replacement);
+    view.insert("plain", &replacement);
+    assert!(!view.has_stored_replacement(&alice, NOW, NOW));
+    assert_eq!(Vec::from_iter(view.revocations_of("alice", NOW)), ["plain"]);
+    let after_expiry = NOW.add_seconds(31 * 24 * 3600);
+    assert_eq!(Vec::from_iter(view.obsolete_names(after_expiry)), ["plain"]);
+
+    view.insert(NAME, &replacement);
+    assert!(view.has_stored_replacement(&alice, NOW, NOW));
+
+    view.remove(NAME, &alice);
+    assert_eq!(view.len(), 2);
+    view.remove_unstored(&alice);
+    assert_eq!(view.len(), 1);
 }

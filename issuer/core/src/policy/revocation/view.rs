@@ -2,9 +2,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Bound::{Included, Unbounded};
 use std::time::Duration;
 
-use gatepass_api::revocation::lift::ISSUER_NAME_PREFIX;
 use gatepass_api::revocation::status::Account;
-use gatepass_api::revocation::{LOGIN_LEEWAY, Target};
+use gatepass_api::revocation::{Target, stored};
 
 use super::ValidRevocation;
 use crate::timestamp::Timestamp;
@@ -55,6 +54,10 @@ impl Kind {
 #[derive(Debug)]
 struct DenyRule {
     name: Box<str>,
+    /// `false` for a replacement that only this replica has. An earlier one may be stored under the
+    /// same name.
+    is_stored: bool,
+    is_replacement: bool,
     denied_logins: Logins,
     expires_at: Timestamp,
     /// Later than `expires_at` only for a block, which until then denies the logins from before its
@@ -80,16 +83,19 @@ enum Logins {
 impl DenyRule {
     fn new(name: &str, revocation: &ValidRevocation<'_>) -> Self {
         let spec = revocation.spec;
-        let cutoff = revocation.logged_in_before.add_seconds(LOGIN_LEEWAY);
+        let cutoff = revocation.login_cutoff();
+        let kind = stored::Kind::new(name, spec.block_issuance);
         Self {
             name: name.into(),
-            denied_logins: match spec.target {
-                _ if spec.block_issuance => Logins::All,
-                Target::Session(_) => Logins::OfSession,
-                _ if name.starts_with(ISSUER_NAME_PREFIX) => Logins::UpToEndOfBlock(cutoff),
+            is_stored: true,
+            is_replacement: kind.is_replacement(),
+            denied_logins: match (kind, &spec.target) {
+                (stored::Kind::Block, _) => Logins::All,
+                (_, Target::Session(_)) => Logins::OfSession,
+                (stored::Kind::IssuerReplacement, _) => Logins::UpToEndOfBlock(cutoff),
                 _ => Logins::UpTo(cutoff),
             },
-            expires_at: revocation.expires_at.unwrap_or(Timestamp::MAX),
+            expires_at: revocation.expires_at().unwrap_or(Timestamp::MAX),
             obsolete_at: revocation.obsolete_at(),
             // Treat an empty reason as absent, so that the denial message does not end with a
             // colon.
@@ -100,6 +106,10 @@ impl DenyRule {
                 .map(Into::into),
             provider: None,
         }
+    }
+
+    fn is_from_object(&self, name: &str) -> bool {
+        self.is_stored && *self.name == *name
     }
 
     /// If the principal's provider is not known, it may be the rule's.
@@ -226,21 +236,44 @@ impl RevocationView {
         if !revocation.accounts.is_empty() {
             self.accounts.insert(
                 name.into(),
-                (revocation.logged_in_before, revocation.accounts.into()),
+                (revocation.logged_in_before(), revocation.accounts.into()),
             );
         }
     }
 
     pub fn remove(&mut self, name: &str, target: &Target) {
         let (kind, key) = index_key(target);
-        if self.remove_rules(kind, &key, name) {
+        let is_own = |rule: &DenyRule| rule.is_from_object(name);
+        if self.remove_rules(kind, &key, is_own) {
             self.count -= 1;
         }
 
         let (_, accounts) = self.accounts.remove(name).unwrap_or_default();
         for id in accounts.iter().flat_map(ids_of) {
-            self.remove_rules(Kind::Uid, id, name);
-            self.remove_rules(Kind::Subject, id, name);
+            self.remove_rules(Kind::Uid, id, is_own);
+            self.remove_rules(Kind::Subject, id, is_own);
+        }
+    }
+
+    /// Enforces the replacement of a block until it is stored under `name`. A target has at most
+    /// one such replacement.
+    pub fn insert_unstored(&mut self, name: &str, replacement: &ValidRevocation<'_>) {
+        let target = &replacement.spec.target;
+        self.remove_unstored(target);
+
+        let rule = DenyRule {
+            is_stored: false,
+            ..DenyRule::new(name, replacement)
+        };
+        let (kind, key) = index_key(target);
+        self.add_rule(kind, key, rule);
+        self.count += 1;
+    }
+
+    pub fn remove_unstored(&mut self, target: &Target) {
+        let (kind, key) = index_key(target);
+        if self.remove_rules(kind, &key, |rule| !rule.is_stored) {
+            self.count -= 1;
         }
     }
 
@@ -251,8 +284,13 @@ impl RevocationView {
         rules.push(rule);
     }
 
-    /// Removes the named revocation's rules for one key. Returns whether it had any.
-    fn remove_rules(&mut self, kind: Kind, key: &str, name: &str) -> bool {
+    /// Removes the selected rules for one key. Returns whether there were any.
+    fn remove_rules(
+        &mut self,
+        kind: Kind,
+        key: &str,
+        is_selected: impl Fn(&DenyRule) -> bool,
+    ) -> bool {
         let Some(by_key) = self.rules.get_mut(&kind) else {
             return false;
         };
@@ -261,7 +299,7 @@ impl RevocationView {
         };
 
         let count_before = rules.len();
-        rules.retain(|rule| *rule.name != *name);
+        rules.retain(|rule| !is_selected(rule));
         let was_removed = rules.len() < count_before;
 
         if rules.is_empty() {
@@ -272,7 +310,7 @@ impl RevocationView {
 
     pub fn obsolete_names(&self, now: Timestamp) -> impl Iterator<Item = &str> {
         let rules = self.rules.values().flat_map(BTreeMap::values).flatten();
-        let obsolete = rules.filter(|rule| rule.obsolete_at <= now);
+        let obsolete = rules.filter(|rule| rule.is_stored && rule.obsolete_at <= now);
         obsolete
             .map(|rule| &*rule.name)
             .collect::<BTreeSet<_>>()
@@ -288,28 +326,27 @@ impl RevocationView {
     /// The names of the unexpired revocations of a username, including its blocks.
     pub fn revocations_of(&self, user: &str, now: Timestamp) -> impl Iterator<Item = &str> {
         self.unexpired_rules(Kind::User, user, now)
+            .filter(|rule| rule.is_stored)
             .map(|rule| &*rule.name)
     }
 
-    /// The names of the plain revocations of `target` that deny a login at `login_time`.
-    pub fn revocations_denying(
+    /// Whether a stored replacement of a block of `target` denies a login at `login_time`.
+    pub fn has_stored_replacement(
         &self,
         target: &Target,
         login_time: Timestamp,
         now: Timestamp,
-    ) -> Vec<&str> {
+    ) -> bool {
         let (kind, key) = index_key(target);
         self.unexpired_rules(kind, &key, now)
-            .filter(|rule| rule.provider.is_none() && !matches!(rule.denied_logins, Logins::All))
-            .filter(|rule| rule.denied_logins.contains(Some(login_time)))
-            .map(|rule| &*rule.name)
-            .collect()
+            .filter(|rule| rule.is_stored && rule.is_replacement && rule.provider.is_none())
+            .any(|rule| rule.denied_logins.contains(Some(login_time)))
     }
 
     /// Whether the named revocation extends to the account with this subject ID.
     pub fn extends_to(&self, name: &str, subject_id: &str) -> bool {
         let mut rules = self.rules_for(Kind::Subject, subject_id);
-        rules.any(|rule| *rule.name == *name)
+        rules.any(|rule| rule.is_from_object(name))
     }
 
     /// The accounts of the unexpired revocations that the named one repeats: those that have its
@@ -323,8 +360,9 @@ impl RevocationView {
         let (kind, key) = index_key(&revocation.spec.target);
         self.unexpired_rules(kind, &key, now)
             .filter(|rule| *rule.name != *name && rule.provider.is_none() && kind != Kind::Subject)
+            .filter(|rule| rule.is_stored)
             .filter_map(|rule| self.accounts.get(&rule.name))
-            .filter(|(time, _)| *time <= revocation.logged_in_before)
+            .filter(|(time, _)| *time <= revocation.logged_in_before())
             .flat_map(|(_, accounts)| accounts.clone())
             .collect()
     }
@@ -338,7 +376,7 @@ impl RevocationView {
         other: &ValidRevocation<'_>,
         now: Timestamp,
     ) -> bool {
-        let min_expiry = other.expires_at.map_or(Timestamp::MAX, |expiry| {
+        let min_expiry = other.expires_at().map_or(Timestamp::MAX, |expiry| {
             expiry - MIN_EXPIRY_TOLERANCE.max(expiry.since(now) / 10)
         });
 

@@ -8,6 +8,7 @@ use axum::extract::Request;
 use axum::http::header::{ACCEPT, ACCEPT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, UPGRADE};
 use axum::http::{HeaderValue, Method, StatusCode, Uri};
 use axum::response::Response;
+use gatepass_api::revocation::stored::StoredRevocation;
 use gatepass_api::revocation::{API_VERSION, GROUP, KIND, PLURAL, RevocationSpec};
 use gatepass_enforcement::gateway::CredentialSource;
 use gatepass_transport::upload::Upload;
@@ -48,12 +49,14 @@ pub(super) async fn create_revocation(
     )
     .await;
 
-    let created = read_object(response).await?;
-    let name = created["metadata"]["name"].as_str();
-    name.map(str::to_owned).ok_or_else(|| ApiFailure {
-        status: StatusCode::BAD_GATEWAY,
-        detail: "the response is incomplete".into(),
-    })
+    let created = StoredRevocation::from_object(&read_object(response).await?);
+    if created.name.is_empty() {
+        return Err(ApiFailure {
+            status: StatusCode::BAD_GATEWAY,
+            detail: "the response is incomplete".into(),
+        });
+    }
+    Ok(created.name)
 }
 
 /// Whether the user may create revocations. If the API server does not say, the user may try.

@@ -10,19 +10,19 @@ use serde::{Deserialize, Serialize};
 use crate::routes::page::sentence;
 use crate::routes::web::browser_request::BrowserRequest;
 
-/// The query parameter that has a [`StoredRevocation`].
+/// The query parameter that has a [`CreatedRevocation`].
 pub(super) const PARAMETER: &str = "result";
 
 /// A revocation that a browser session has created. It has a MAC, or a link could tell an operator
 /// that a user is out, or which command to run.
 #[derive(Deserialize, Serialize)]
-pub(super) struct StoredRevocation {
+pub(super) struct CreatedRevocation {
     pub(super) session: String,
     pub(super) name: String,
     pub(super) spec: RevocationSpec,
 }
 
-/// What the page says about a [`StoredRevocation`].
+/// What the page says about a [`CreatedRevocation`].
 pub(super) struct ActionResult {
     pub(super) title: String,
     pub(super) is_success: bool,
@@ -30,7 +30,7 @@ pub(super) struct ActionResult {
     pub(super) undo: Option<String>,
 }
 
-impl StoredRevocation {
+impl CreatedRevocation {
     pub(super) fn encode(&self, browser: &BrowserRequest) -> String {
         let cluster = browser.cluster();
         cluster.encode_with_mac(MacDomain::RevocationResult, self)

@@ -3,18 +3,17 @@
 use std::collections::BTreeSet;
 use std::io::Write;
 
+use gatepass_api::revocation::stored::StoredRevocation;
 use gatepass_client::error::{CommandError as _, Error};
 use gatepass_escape::{Escaped, check_typed_name};
-use serde_json::Value;
 
 use super::AffectedRevocations;
 use crate::cli::{OutputFormat, UnrevokeArgs};
 use crate::command_line::CommandLine;
 use crate::commands::revocation::deletion::{self, with_companions};
-use crate::commands::revocation::lift::{self, name_of};
 use crate::commands::revocation::report::with_target_flags;
 use crate::commands::revocation::store::Store as _;
-use crate::commands::revocation::{RevocationError, targets, typed};
+use crate::commands::revocation::{RevocationError, lift, targets, typed};
 use crate::fleet;
 use crate::fleet::receipt::{Outcome, Receipt, Reply, Row, print_outcomes};
 use crate::kubernetes::api::{Api, ApiError};
@@ -33,9 +32,8 @@ pub fn unrevoke(
 
     let targets = targets(&command.target)?;
     let names = with_companions(&command.names);
-    let matches = |item: &Value| {
-        names.iter().any(|name| name == name_of(item)) || lift::has_target(item, &targets)
-    };
+    let matches =
+        |item: &StoredRevocation| names.contains(&item.name) || lift::has_target(item, &targets);
     let replacement_name = lift::new_name()?;
 
     let results = fleet::run(
@@ -110,12 +108,12 @@ fn was_deleted(name: &String, rows: &[Row<AffectedRevocations>]) -> bool {
 
 async fn delete(
     api: &Api,
-    matches: impl Fn(&Value) -> bool,
+    matches: impl Fn(&StoredRevocation) -> bool,
     replacement_name: &str,
 ) -> Result<Reply<AffectedRevocations>, ApiError> {
     let mut items = api.list().await?;
     items.retain(matches);
-    let mut revocations: Vec<_> = items.iter().map(|item| name_of(item).to_owned()).collect();
+    let mut revocations: Vec<_> = items.iter().map(|item| item.name.clone()).collect();
     if revocations.is_empty() {
         return Ok(Reply::new(
             Outcome::NotFound,

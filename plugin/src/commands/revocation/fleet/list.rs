@@ -2,26 +2,28 @@
 
 use std::io::{self, Write};
 
-use gatepass_api::revocation::status::Status;
+use gatepass_api::pruned::PrunedJson;
+use gatepass_api::revocation::stored::{StoredRevocation, VerbatimMembers};
 use gatepass_client::error::Error;
 use gatepass_terminal::Screen;
-use serde::{Deserialize as _, Serialize};
+use serde::Serialize;
 use serde_json::Value;
 
 use crate::cli::RevocationsArgs;
 use crate::command_line::CommandLine;
 use crate::commands::revocation::overview;
-use crate::commands::revocation::store::Store as _;
+use crate::commands::revocation::store::ObjectList;
 use crate::fleet;
 use crate::fleet::receipt::{
     Outcome, Receipt, Reply, Row, items_by_cluster, output_format, print_failures,
 };
-use crate::kubernetes::api::{Api, ApiError};
+use crate::kubernetes::api::{Api, ApiError, revocations_path};
 use crate::output::table;
 use crate::system::System;
 
 #[derive(Serialize)]
 struct Revocations {
+    /// The whole objects, so that they are printed with every field that kubectl shows.
     revocations: Vec<Value>,
 }
 
@@ -51,7 +53,7 @@ pub fn revocations(
     receipt.print(system.ui, out, |rows, out| {
         if rows.iter().any(|row| row.reply.outcome == Outcome::Listed) {
             let objects = items_by_cluster(rows, |listed| &listed.revocations)
-                .map(|(cluster, item)| (Some(cluster), item));
+                .map(|(cluster, item)| (Some(cluster), StoredRevocation::from_object(item)));
             let table = overview::render(objects, system.clock.now(), screen);
             write!(out, "{table}")?;
         }
@@ -60,18 +62,17 @@ pub fn revocations(
 }
 
 async fn list_revocations(api: &Api) -> Result<Reply<Revocations>, ApiError> {
-    let revocations = api.list().await?;
+    let ObjectList { items } = api.get(&revocations_path("")).await?;
+    let revocations = items.into_iter().map(|PrunedJson(item)| item).collect();
     Ok(Reply::new(Outcome::Listed, Revocations { revocations }))
 }
 
 fn print_revocation_table(rows: &[Row<Revocations>], out: &mut impl Write) -> io::Result<()> {
     let lines = items_by_cluster(rows, |listed| &listed.revocations).map(|(cluster, item)| {
-        let text = |pointer| match item.pointer(pointer) {
-            Some(Value::String(text)) => text.clone(),
-            other => other.map(Value::to_string).unwrap_or_default(),
-        };
+        let revocation = StoredRevocation::from_object(item);
+        let verbatim = VerbatimMembers::from_object(item);
 
-        let status = Status::deserialize(&item["status"]).unwrap_or_default();
+        let status = &revocation.status;
         let mut uids: Vec<_> = status
             .accounts
             .iter()
@@ -81,13 +82,13 @@ fn print_revocation_table(rows: &[Row<Revocations>], out: &mut impl Write) -> io
 
         [
             cluster,
-            text("/metadata/name"),
-            text("/spec/target"),
-            text("/spec/blockIssuance"),
-            text("/metadata/creationTimestamp"),
-            text("/spec/expiresAt"),
+            revocation.name.clone(),
+            verbatim.target,
+            verbatim.block_issuance,
+            verbatim.created_at,
+            verbatim.expires_at,
             status.reason().to_owned(),
-            text("/spec/reason"),
+            revocation.reason().unwrap_or_default().to_owned(),
             uids.join(","),
         ]
     });

@@ -5,17 +5,15 @@ use std::time::Duration;
 
 use gatepass_api::pruned::PrunedJson;
 use gatepass_api::revocation::Revocation;
-use gatepass_api::revocation::status::{ACCEPTED, Status};
+use gatepass_api::revocation::status::ACCEPTED;
+use gatepass_api::revocation::stored::{self, StoredRevocation};
 use reqwest::{Method, StatusCode};
-use serde::Deserialize as _;
 use serde::de::{Error as _, IgnoredAny};
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 use tokio::time::{Instant, sleep};
 
-use super::{PROBE_PATH, Store};
-use crate::commands::revocation::lift::creation_time;
-use crate::commands::revocation::overview::ObjectList;
+use super::{ObjectList, PROBE_PATH, Store, creation_time};
 use crate::kubernetes::api::{Api, ApiError, revocations_path};
 use crate::kubernetes::refusal::says_revoked;
 
@@ -71,20 +69,12 @@ impl Store for Api {
         Ok(())
     }
 
-    async fn status(&self, revocation: &Revocation) -> Result<Status, String> {
-        let Revocation { metadata, spec, .. } = revocation;
-        let path = revocations_path(&format!("/{}", metadata.name));
-        let PrunedJson(stored) = self.get(&path).await.map_err(|error| error.to_string())?;
-
-        let blocks_issuance = stored["spec"]["blockIssuance"] == true;
-        if stored["spec"]["target"] != json!(spec.target) || blocks_issuance != spec.block_issuance
-        {
-            return Err("the cluster has a different revocation with the same name".into());
-        }
-        Ok(Status::deserialize(&stored["status"]).unwrap_or_default())
+    async fn read(&self, name: &str) -> Result<Option<StoredRevocation>, String> {
+        let stored = self.get(&revocations_path(&format!("/{name}"))).await;
+        stored.map(Some).map_err(|error| error.to_string())
     }
 
-    async fn list(&self) -> Result<Vec<Value>, ApiError> {
+    async fn list(&self) -> Result<Vec<StoredRevocation>, ApiError> {
         let ObjectList { items } = self.get(&revocations_path("")).await?;
         Ok(items)
     }
@@ -132,7 +122,7 @@ async fn send_delete(api: &Api, name: &str, query: &str) -> Result<Option<Vec<u8
 
 fn has_finalizer(response: &[u8]) -> bool {
     let PrunedJson(object) = serde_json::from_slice(response).unwrap_or_default();
-    object["metadata"]["finalizers"][0].is_string()
+    stored::has_finalizer(&object)
 }
 
 #[cfg(test)]

@@ -3,16 +3,15 @@
 use std::io::Write as _;
 use std::time::Duration;
 
-use gatepass_api::revocation::status::Status;
-use gatepass_api::revocation::{KIND, Revocation};
+use gatepass_api::revocation::Revocation;
+use gatepass_api::revocation::stored::{StoredRevocation, is_revocation};
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 use time::OffsetDateTime;
 
-use super::{PROBE_PATH, Store};
+use super::{ObjectList, PROBE_PATH, Store, creation_time};
 use crate::cli::ConnectionArgs;
-use crate::commands::revocation::lift::creation_time;
 use crate::commands::revocation::{RESOURCE, RevocationError};
 use crate::kubernetes::api::revocations_path;
 use crate::kubernetes::kubectl::{self, Failure, KubectlError, Show};
@@ -46,7 +45,7 @@ impl<'a> Kubectl<'a> {
     pub(in crate::commands::revocation) async fn get(
         &self,
         names: &[String],
-    ) -> Result<Vec<Value>, RevocationError> {
+    ) -> Result<Vec<StoredRevocation>, RevocationError> {
         let mut flags = vec!["--ignore-not-found", "--"];
         flags.extend(names.iter().map(String::as_str));
         self.run_get(&flags, Show::Messages).await
@@ -56,7 +55,11 @@ impl<'a> Kubectl<'a> {
         kubectl::run_with_retry(self.connection, args, show).await
     }
 
-    async fn run_get(&self, flags: &[&str], show: Show) -> Result<Vec<Value>, RevocationError> {
+    async fn run_get(
+        &self,
+        flags: &[&str],
+        show: Show,
+    ) -> Result<Vec<StoredRevocation>, RevocationError> {
         let args = [&["get", RESOURCE, "--output=json"], flags].concat();
         let stdout = self.run(&args, show).await?;
         if stdout.is_empty() {
@@ -65,8 +68,8 @@ impl<'a> Kubectl<'a> {
 
         // A block must never be deleted unread, because it would then have no replacement.
         let list = kubectl::find_json(&stdout, |list| list["items"].is_array());
-        let list = list.and_then(|mut list| serde_json::from_value(list["items"].take()).ok());
-        list.ok_or(RevocationError::UnreadableOutput)
+        let list = list.and_then(|list| ObjectList::deserialize(list).ok());
+        Ok(list.ok_or(RevocationError::UnreadableOutput)?.items)
     }
 
     async fn run_create(
@@ -127,8 +130,8 @@ impl Store for Kubectl<'_> {
             .run_create(&[json!(probe)], &flags, Show::Messages)
             .await?;
 
-        kubectl::find_json(&stdout, |object| object["kind"] == KIND)
-            .and_then(|object| creation_time(&object))
+        kubectl::find_json(&stdout, is_revocation)
+            .and_then(|object| creation_time(&StoredRevocation::from_object(&object)))
             .ok_or(RevocationError::UnreadableOutput)
     }
 
@@ -146,19 +149,17 @@ impl Store for Kubectl<'_> {
         Ok(())
     }
 
-    /// A status that cannot be read is empty, and kubectl prints why.
-    async fn status(&self, revocation: &Revocation) -> Result<Status, String> {
-        let get = ["get", RESOURCE, &revocation.metadata.name, "--output=json"];
+    async fn read(&self, name: &str) -> Result<Option<StoredRevocation>, String> {
+        let get = ["get", RESOURCE, name, "--output=json"];
         let stdout = self.run(&get, Show::Messages).await.unwrap_or_default();
-        let object: Value = serde_json::from_slice(&stdout).unwrap_or_default();
-        Ok(Status::deserialize(&object["status"]).unwrap_or_default())
+        Ok(serde_json::from_slice(&stdout).ok())
     }
 
-    async fn list(&self) -> Result<Vec<Value>, RevocationError> {
+    async fn list(&self) -> Result<Vec<StoredRevocation>, RevocationError> {
         self.run_get(&[], Show::Messages).await
     }
 
-    async fn try_list(&self) -> Option<Vec<Value>> {
+    async fn try_list(&self) -> Option<Vec<StoredRevocation>> {
         self.run_get(&[], Show::Login).await.ok()
     }
 
