@@ -201,7 +201,7 @@ impl Mirror {
         lock(&self.state).blocks.in_effect((self.clock)())
     }
 
-    /// Waits until there are replacements of blocks to store, and returns their names.
+    /// Waits until there are replacements of blocks to store, and returns their sorted names.
     pub(super) async fn unstored_replacements(&self) -> Vec<String> {
         loop {
             let names = lock(&self.state).blocks.unstored_names();

@@ -1,7 +1,7 @@
 //! However a block ends, the logins from before stay out, and a new login works.
 
 use gatepass_api::revocation::lift;
-use gatepass_core::policy::revocation::{LoginSession, Principal};
+use gatepass_core::policy::revocation::{LoginSession, Principal, replacement_name};
 
 use super::*;
 
@@ -21,6 +21,10 @@ fn block_with(field: &str, value: impl Into<Value>) -> Value {
     spec
 }
 
+fn pruned_users(count: usize) -> impl Iterator<Item = String> {
+    (0..count).map(|number| format!("leaver-{number}"))
+}
+
 impl Fixture {
     /// A running replica that has had the block `alice` for two minutes.
     async fn with_block(spec: Value) -> Self {
@@ -31,6 +35,28 @@ impl Fixture {
         tokio::spawn(fixture.follow_forever());
         fixture.advance_clocks(120).await;
         fixture
+    }
+
+    /// A running replica that has just seen the deletion of so many blocks, while the API server
+    /// refuses new objects.
+    async fn after_refused_prune(count: usize) -> Self {
+        let fixture = Self::with_block(block()).await;
+        for user in pruned_users(count) {
+            fixture.insert(&user, block_with("target", json!({"user": user})));
+        }
+        fixture.advance_clocks(3).await;
+
+        fixture.api_server.state().denied = vec!["POST revocations"];
+        for user in pruned_users(count) {
+            fixture.delete(&user);
+        }
+        fixture.advance_clocks(1).await;
+        fixture
+    }
+
+    fn count_replacements(&self) -> usize {
+        let names = self.stored_names().into_iter();
+        names.filter(|name| name.starts_with("lifted-")).count()
     }
 
     /// A new replica that knows only the stored objects.
@@ -249,4 +275,38 @@ async fn swept_block_is_not_replaced() {
     fixture.advance_clocks(10).await;
 
     assert!(fixture.stored_names().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn refused_replacements_back_off_and_recover() {
+    let fixture = Fixture::after_refused_prune(200).await;
+    fixture.advance_clocks(60).await;
+    fixture.api_server.take_requests();
+
+    fixture.advance_clocks(60).await;
+
+    let requests = fixture.api_server.take_requests();
+    let writes = requests.iter().filter(|it| *it == "POST revocations");
+    assert!((3..=12).contains(&writes.count()));
+
+    fixture.api_server.state().denied.clear();
+    fixture.advance_clocks(31).await;
+    assert_eq!(fixture.count_replacements(), 200);
+}
+
+#[tokio::test(start_paused = true)]
+async fn replacements_that_cannot_be_written_do_not_hold_up_the_others() {
+    let fixture = Fixture::after_refused_prune(20).await;
+    let names = pruned_users(20).map(|user| replacement_name(&Target::User(user)));
+    let mut names = Vec::from_iter(names);
+    names.sort();
+
+    // Other objects have taken the first names.
+    for name in &names[..10] {
+        fixture.insert(name, json!({"target": {"user": "another"}}));
+    }
+    fixture.api_server.state().denied.clear();
+    fixture.advance_clocks(120).await;
+
+    assert_eq!(fixture.count_replacements(), 20);
 }

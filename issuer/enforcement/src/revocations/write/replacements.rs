@@ -9,14 +9,38 @@ use tower::BoxError;
 use super::Writer;
 use crate::kubernetes::server_time::server_time;
 
-const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+const MIN_RETRY_INTERVAL: Duration = Duration::from_secs(5);
+const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(30);
+/// So many failures in a row end a round, because the API server probably refuses every write.
+const MAX_FAILURES_IN_A_ROW: usize = 3;
+
+/// One attempt to store the replacements.
+#[derive(Default)]
+struct Round {
+    /// The next round starts after this name, so that objects that cannot be written never hold up
+    /// the others.
+    last_name: String,
+    has_stored_any: bool,
+    has_ended_early: bool,
+}
 
 impl Writer {
     pub async fn store_replacements_forever(&self) {
         let mut is_failing = false;
+        let mut retry_interval = MIN_RETRY_INTERVAL;
+        let mut last_name = String::new();
         loop {
-            let names = self.view.mirror.unstored_replacements().await;
-            let Err(error) = self.store_replacements(&names).await else {
+            let mut names = self.view.mirror.unstored_replacements().await;
+            let tried = names.partition_point(|name| *name <= last_name);
+            names.rotate_left(tried);
+
+            let mut round = Round::default();
+            let result = self.store_replacements(&names, &mut round).await;
+            last_name = round.last_name;
+            if round.has_stored_any || !round.has_ended_early {
+                retry_interval = MIN_RETRY_INTERVAL;
+            }
+            let Err(error) = result else {
                 is_failing = false;
                 continue;
             };
@@ -30,16 +54,22 @@ impl Writer {
                 );
             }
             is_failing = true;
-            sleep(self.view.clients.with_jitter(RETRY_INTERVAL)).await;
+            sleep(self.view.clients.with_jitter(retry_interval)).await;
+            retry_interval = MAX_RETRY_INTERVAL.min(retry_interval * 2);
         }
     }
 
-    async fn store_replacements(&self, names: &[String]) -> Result<(), BoxError> {
+    async fn store_replacements(
+        &self,
+        names: &[String],
+        round: &mut Round,
+    ) -> Result<(), BoxError> {
         let view = &self.view;
         let read_at = Instant::now();
         let now = server_time(&view.clients.slow.client).await?;
 
         let mut result = Ok(());
+        let mut failures_in_a_row = 0;
         for name in names {
             // A view that is out of date may lack a replacement that another replica has stored.
             view.revocations.check_recent((view.clock)())?;
@@ -50,10 +80,22 @@ impl Writer {
                 continue;
             };
 
-            // One object that cannot be written must not hold up the others.
+            round.last_name.clone_from(name);
             match self.put(name, &replacement.to_spec(now, read_at)).await {
-                Ok(()) => view.mirror.mark_stored(name, &replacement),
-                Err(error) => result = Err(error.into()),
+                Ok(()) => {
+                    view.mirror.mark_stored(name, &replacement);
+                    round.has_stored_any = true;
+                    failures_in_a_row = 0;
+                }
+                Err(error) => {
+                    result = Err(error.into());
+                    failures_in_a_row += 1;
+                }
+            }
+
+            if failures_in_a_row == MAX_FAILURES_IN_A_ROW {
+                round.has_ended_early = true;
+                break;
             }
         }
         result
