@@ -309,8 +309,7 @@ impl Replica {
             role: ListenerRole::Public,
             ..limits
         };
-        let logouts = Arc::clone(&app.logouts);
-        let router = routes::router(app, self.gateway.clone());
+        let router = routes::router(Arc::clone(&app), self.gateway.clone());
         let tls = Some(targets.tls);
         let mut unfinished = server::serve(
             listeners.clients,
@@ -325,7 +324,8 @@ impl Replica {
             gateway.close_shells(unfinished.closed()).await;
         }
         drop(unfinished);
-        logouts.shut_down(deadline).await;
+        app.logouts.shut_down(deadline).await;
+        app.revocation_writer.finish_replacements(deadline).await;
 
         // Even if a client has used up the timeout, the webhooks must ask for their retries.
         let deadline = deadline.max(Instant::now() + WEBHOOK_SHUTDOWN_TIME);

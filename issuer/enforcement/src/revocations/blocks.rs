@@ -144,6 +144,10 @@ impl Blocks {
         self.unstored.keys().cloned().collect()
     }
 
+    pub(super) fn unstored_targets(&self) -> Vec<Target> {
+        self.unstored.values().map(|it| it.target.clone()).collect()
+    }
+
     pub(super) fn unstored(&self, name: &str) -> Option<&Replacement> {
         self.unstored.get(name)
     }

@@ -4,6 +4,7 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex};
 
+use gatepass_api::revocation::Target;
 use gatepass_core::policy::revocation::{CacheWriter, RevocationView};
 use gatepass_core::timestamp::Timestamp;
 use gatepass_transport::sync::lock;
@@ -210,6 +211,10 @@ impl Mirror {
             }
             self.has_unstored.notified().await;
         }
+    }
+
+    pub(super) fn unstored_targets(&self) -> Vec<Target> {
+        lock(&self.state).blocks.unstored_targets()
     }
 
     pub(super) fn unstored_replacement(&self, name: &str) -> Option<Replacement> {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use gatepass_core::policy::revocation::{CacheWriter, RevocationCache};
 use kube::api::ListParams;
 use slow_checks::SlowChecks;
+use tokio::sync::Notify;
 use tokio::task::JoinSet;
 #[cfg(test)]
 pub(super) use watch::LARGE_LIST;
@@ -28,6 +29,8 @@ pub struct View {
     pub(super) clients: Clients,
     pub(super) revocations: Arc<RevocationCache>,
     pub(super) mirror: Mirror,
+    /// Ends the pause after a failure to store the replacements of blocks.
+    pub(super) retry_replacements: Notify,
     slow_checks: SlowChecks,
     pub(super) clock: Clock,
 }
@@ -38,6 +41,7 @@ impl View {
             clients: clients.clone(),
             revocations: cache.as_reader(),
             mirror: Mirror::new(cache, Arc::clone(&clock)),
+            retry_replacements: Notify::new(),
             slow_checks: SlowChecks::default(),
             clock,
         }

@@ -310,3 +310,34 @@ async fn replacements_that_cannot_be_written_do_not_hold_up_the_others() {
 
     assert_eq!(fixture.count_replacements(), 20);
 }
+
+fn in_seconds(seconds: u64) -> tokio::time::Instant {
+    tokio::time::Instant::now() + Duration::from_secs(seconds)
+}
+
+#[tokio::test(start_paused = true)]
+async fn stopping_replica_stores_its_replacements_without_a_pause() {
+    let fixture = Fixture::after_refused_prune(200).await;
+    fixture.advance_clocks(60).await;
+    fixture.api_server.take_requests();
+    let is_write = |request: &String| request == "POST revocations";
+    while !fixture.api_server.take_requests().iter().any(is_write) {
+        fixture.advance_clocks(1).await;
+    }
+    fixture.api_server.state().denied.clear();
+
+    let remaining = fixture.writer.finish_replacements(in_seconds(5)).await;
+
+    assert_eq!((remaining.len(), fixture.count_replacements()), (0, 200));
+}
+
+#[tokio::test(start_paused = true)]
+async fn stopping_replica_names_the_targets_that_remain_at_its_deadline() {
+    let fixture = Fixture::after_refused_prune(1).await;
+    let deadline = in_seconds(5);
+
+    let remaining = fixture.writer.finish_replacements(deadline).await;
+
+    assert_eq!(remaining, [Target::User("leaver-0".into())]);
+    assert_eq!(tokio::time::Instant::now(), deadline);
+}

@@ -3,7 +3,9 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use gatepass_api::revocation::Target;
+use serde_json::json;
+use tokio::time::{Instant, sleep_until, timeout};
 use tower::BoxError;
 
 use super::Writer;
@@ -11,6 +13,9 @@ use crate::kubernetes::server_time::server_time;
 
 const MIN_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(30);
+const SHUTDOWN_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// Log collectors split or drop long lines.
+const TARGETS_PER_LOG_LINE: usize = 100;
 /// So many failures in a row end a round, because the API server probably refuses every write.
 const MAX_FAILURES_IN_A_ROW: usize = 3;
 
@@ -54,9 +59,32 @@ impl Writer {
                 );
             }
             is_failing = true;
-            sleep(self.view.clients.with_jitter(retry_interval)).await;
+            let pause = self.view.clients.with_jitter(retry_interval);
+            let _timed_out = timeout(pause, self.view.retry_replacements.notified()).await;
             retry_interval = MAX_RETRY_INTERVAL.min(retry_interval * 2);
         }
+    }
+
+    /// Lets [`Self::store_replacements_forever`] finish its work before the replica stops. Returns
+    /// the targets whose replacements are still not stored at `deadline`, and logs them.
+    pub async fn finish_replacements(&self, deadline: Instant) -> Vec<Target> {
+        let mut remaining = self.view.mirror.unstored_targets();
+        while !remaining.is_empty() && Instant::now() < deadline {
+            self.view.retry_replacements.notify_waiters();
+            sleep_until(deadline.min(Instant::now() + SHUTDOWN_RETRY_INTERVAL)).await;
+            remaining = self.view.mirror.unstored_targets();
+        }
+
+        for targets in remaining.chunks(TARGETS_PER_LOG_LINE) {
+            let targets = json!(targets);
+            tracing::error!(
+                %targets,
+                next = "revoke these targets again",
+                "stopping before the revocations that replace deleted blocks are stored; unless \
+                 another replica stores them, the earlier logins of these targets work again"
+            );
+        }
+        remaining
     }
 
     async fn store_replacements(
