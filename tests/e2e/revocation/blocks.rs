@@ -107,6 +107,37 @@ fn printed_command_undoes_a_mistaken_block() {
 }
 
 #[test]
+fn printed_command_undoes_two_blocks_and_warns_of_the_earlier_one() {
+    for (name, selection) in [
+        ("twice", "--context=here"),
+        ("twice-fleet", "--all-contexts"),
+    ] {
+        let world = World::behind_gateway_with(&DIRS, name, &[]);
+        let olga = revoker(&world);
+        world.idp.set_user("ann", &json!({}));
+        let ann = laptop(&world, "ann", "ann");
+        let [first, second] = [(); 2].map(|()| {
+            olga.gatepass(&["revoke", "--user=ann", "--block", selection])
+                .expect_ok();
+            olga.gatepass(&["unrevoke", "--user=ann", selection])
+                .expect_ok()
+        });
+
+        let warns = |it: &CommandOutput| {
+            [&it.stdout, &it.stderr]
+                .iter()
+                .any(|it| it.contains("theft"))
+        };
+        assert!(!warns(&first) && warns(&second), "{first:?} {second:?}");
+
+        let undo = suggested(&second);
+        olga.gatepass(&Vec::from_iter(undo.iter().map(String::as_str)))
+            .expect_ok();
+        until("the earlier login works", || gets_in(&ann));
+    }
+}
+
+#[test]
 fn unrevoke_names_a_repeated_block_that_remains() {
     let world = World::behind_gateway_with(&DIRS, "repeated", &[]);
     let olga = revoker(&world);

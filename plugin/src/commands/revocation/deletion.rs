@@ -26,6 +26,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct Deletion {
     /// The revocations that were created in the place of blocks.
     pub(super) replacements: Vec<String>,
+    /// The revocations that earlier blocks of the same targets have left.
+    pub(super) earlier_replacements: Vec<String>,
     /// The revocations that still exist, although they were deleted.
     pub(super) kept: Vec<String>,
     /// The other blocks of the deleted blocks' targets.
@@ -53,13 +55,15 @@ pub fn unrevoke(command: &UnrevokeArgs, out: &mut impl Write) -> Result<(), Erro
         return Ok(());
     }
 
-    let unrevoke = |names| {
+    let unrevoke = |names: &[String]| {
         let line = CommandLine::new("unrevoke").arguments(names);
         line.with_connection(&command.connection)
     };
     let others = &deletion.remaining_blocks;
     let lift_others = (!others.is_empty()).then(|| unrevoke(others));
-    let text = lift::describe(&unrevoke(&deletion.replacements), lift_others.as_ref());
+    let earlier = &deletion.earlier_replacements;
+    let undo = unrevoke(&[&deletion.replacements[..], earlier].concat());
+    let text = lift::describe(&undo, earlier, lift_others.as_ref());
     let text = Screen::stdout().map_or(text.clone(), |screen| screen.wrap_message(&text));
     writeln!(out, "{text}").map_err(Error::Output)
 }
@@ -118,6 +122,7 @@ pub(super) async fn delete<S: Store>(
     let kept = delete_and_wait(store, names).await?;
     let stored = store.try_list().await.unwrap_or_default();
     Ok(Deletion {
+        earlier_replacements: lift::earlier_replacements(&replacements, &stored, now),
         replacements: replacements
             .into_iter()
             .map(|it| it.metadata.name)

@@ -36,6 +36,9 @@ struct AffectedRevocations {
     /// The revocations that `unrevoke` created in the place of blocks.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     replacements: Vec<String>,
+    /// The revocations that earlier blocks of the same targets have left.
+    #[serde(skip)]
+    earlier_replacements: Vec<String>,
     /// The other blocks of the targets whose blocks `unrevoke` deleted.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     remaining_blocks: Vec<String>,

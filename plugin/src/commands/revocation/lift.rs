@@ -5,6 +5,7 @@ use gatepass_api::revocation::lift::{self, NAME_PREFIX};
 use gatepass_api::revocation::stored::StoredRevocation;
 use gatepass_api::revocation::{Revocation, Target};
 use gatepass_client::error::Error;
+use gatepass_escape::Escaped;
 use time::OffsetDateTime;
 
 use super::random_suffix;
@@ -58,14 +59,46 @@ pub(super) fn remaining_blocks(
         .collect()
 }
 
-/// Tells the operator what has become of a deleted block. `undo` deletes its replacements, and
-/// `lift_others` the blocks of its target that remain.
-pub(super) fn describe(undo: &CommandLine, lift_others: Option<&CommandLine>) -> String {
+/// The names of the replacements in `stored` that earlier blocks have left for the targets of the
+/// `new` ones. They keep the earlier logins out as well.
+pub(super) fn earlier_replacements(
+    new: &[Revocation],
+    stored: &[StoredRevocation],
+    now: OffsetDateTime,
+) -> Vec<String> {
+    let is_new = |name: &String| new.iter().any(|it| it.metadata.name == *name);
+    let has_new = |target: &Target| new.iter().any(|it| it.spec.target == *target);
+
+    stored
+        .iter()
+        .filter(|it| it.kind().is_replacement() && !it.lifetime().is_expired(now.unix_timestamp()))
+        .filter(|it| it.target().is_some_and(has_new) && !is_new(&it.name))
+        .map(|it| it.name.clone())
+        .collect()
+}
+
+/// Tells the operator what has become of a deleted block. `undo` deletes its replacements and the
+/// `earlier` ones, and `lift_others` the blocks of its target that remain.
+pub(super) fn describe(
+    undo: &CommandLine,
+    earlier: &[String],
+    lift_others: Option<&CommandLine>,
+) -> String {
+    let warning = if earlier.is_empty() {
+        String::new()
+    } else {
+        format!(
+            "WARNING: the command below also undoes earlier blocks of this target ({}). If one of \
+             those was for a theft, do not run it, and have the user log in again.\n  ",
+            Escaped(earlier.join(", "))
+        )
+    };
+
     match lift_others {
         None => format!(
             "The block is lifted, and earlier logins stay revoked.\n  \
              New logins work unless another block applies.\n  \
-             If the block was a mistake, let the earlier logins in too: {undo}"
+             {warning}If the block was a mistake, let the earlier logins in too: {undo}"
         ),
         // The replacements may also stand in for a remaining block that is deleted soon.
         Some(lift_others) => format!(
@@ -102,5 +135,31 @@ mod tests {
         let remaining = remaining_blocks(&deleted, &stored, datetime!(2027-01-05 12:00 UTC));
 
         assert_eq!(remaining, ["repeated", "timed"]);
+    }
+
+    #[test]
+    fn finds_the_unexpired_replacements_that_earlier_blocks_of_the_target_left() {
+        let now = datetime!(2027-01-05 12:00 UTC);
+        let replacement = |name: &str, group: &str, days_ago: i64| {
+            let end = now.unix_timestamp() - days_ago * 24 * 3600;
+            Revocation::new(
+                name.into(),
+                lift::replacement(Target::Group(group.into()), end),
+            )
+        };
+        let new = [replacement("lifted-new-1", "dev", 0)];
+        let stored = [
+            new[0].clone(),
+            replacement("lifted-old-1", "dev", 1),
+            replacement("lifted-by-issuer-a", "dev", 1),
+            replacement("lifted-expired-1", "dev", 31),
+            replacement("lifted-other-1", "ops", 1),
+            replacement("group-plain", "dev", 1),
+        ];
+        let stored = stored.map(|it| StoredRevocation::from_object(&json!(it)));
+
+        let earlier = earlier_replacements(&new, &stored, now);
+
+        assert_eq!(earlier, ["lifted-old-1", "lifted-by-issuer-a"]);
     }
 }

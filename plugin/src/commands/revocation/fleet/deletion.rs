@@ -72,11 +72,16 @@ pub fn unrevoke(
     receipt.print(system.ui, out, |rows, out| print_outcomes(rows, out))?;
 
     let rows = &receipt.clusters;
+    let all_replacements =
+        |it: &AffectedRevocations| [&it.replacements[..], &it.earlier_replacements].concat();
     if output == OutputFormat::Text
-        && let Some(undo) = unrevoke_command(command, rows, |it| &it.replacements)
+        && let Some(undo) = unrevoke_command(command, rows, all_replacements)
     {
-        let lift_others = unrevoke_command(command, rows, |it| &it.remaining_blocks);
-        system.ui.say(&lift::describe(&undo, lift_others.as_ref()));
+        let details = rows.iter().filter_map(|row| row.reply.details.as_ref());
+        let earlier = BTreeSet::from_iter(details.flat_map(|it| it.earlier_replacements.clone()));
+        let lift_others = unrevoke_command(command, rows, |it| it.remaining_blocks.clone());
+        let text = lift::describe(&undo, &Vec::from_iter(earlier), lift_others.as_ref());
+        system.ui.say(&text);
     }
     Ok(())
 }
@@ -85,14 +90,14 @@ pub fn unrevoke(
 fn unrevoke_command(
     command: &UnrevokeArgs,
     rows: &[Row<AffectedRevocations>],
-    select: fn(&AffectedRevocations) -> &Vec<String>,
+    select: fn(&AffectedRevocations) -> Vec<String>,
 ) -> Option<CommandLine> {
     let mut names = BTreeSet::new();
     let mut contexts = Vec::new();
     for Row { cluster, reply, .. } in rows {
         let selected = select(reply.details.as_ref()?);
         if !selected.is_empty() {
-            names.extend(selected.iter().cloned());
+            names.extend(selected);
             contexts.push(cluster.as_str());
         }
     }
@@ -127,6 +132,7 @@ async fn delete(
     let details = AffectedRevocations {
         revocations,
         replacements: deletion.replacements,
+        earlier_replacements: deletion.earlier_replacements,
         remaining_blocks: deletion.remaining_blocks,
         ..AffectedRevocations::default()
     };
