@@ -68,6 +68,19 @@ pub struct EmergencySession {
     pub credential_id: String,
     /// The client certificate (PEM).
     pub certificate: String,
+    /// The certificates of the sessions that this one has replaced. `close` revokes them, because
+    /// revoking them at once would cut the shells in which the repair is under way.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub replaced: Vec<CertificateId>,
+}
+
+/// What is needed to revoke a certificate.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct CertificateId {
+    pub credential_id: String,
+    #[serde(with = "seconds")]
+    pub not_after: OffsetDateTime,
 }
 
 /// The stored format requires a string, which is empty for `None`.
@@ -151,7 +164,22 @@ impl EmergencySession {
             offset: Duration::seconds(offset.whole_seconds()),
             credential_id: credential_id(&leaf.contents),
             certificate: certificate.into(),
+            replaced: Vec::new(),
         })
+    }
+
+    pub fn certificate_id(&self) -> CertificateId {
+        CertificateId {
+            credential_id: self.credential_id.clone(),
+            not_after: self.not_after,
+        }
+    }
+
+    /// Records that this session replaces `previous`, and with it those that `previous` replaced.
+    pub fn replace(&mut self, previous: &Self) {
+        self.replaced.extend_from_slice(&previous.replaced);
+        self.replaced.push(previous.certificate_id());
+        self.replaced.retain(|it| it.not_after > self.not_before);
     }
 
     /// Returns the state at a local time.
@@ -199,18 +227,26 @@ impl EmergencySession {
 
     /// The command that revokes the certificate wherever it is valid.
     pub fn revoke_command(&self) -> String {
+        self.revoke_command_for(&self.credential_id)
+    }
+
+    fn revoke_command_for(&self, credential_id: &str) -> String {
         format!(
-            "kubectl gatepass revoke --credential-id {}{}",
-            self.credential_id,
+            "kubectl gatepass revoke --credential-id {credential_id}{}",
             contexts_flags(&self.contexts)
         )
     }
 
     /// How to end a session whose certificate is still valid. The last line is the command.
     pub fn revocation_advice(&self) -> String {
+        self.revocation_advice_for(&self.credential_id)
+    }
+
+    /// The same for the session's own certificate, or for one that it has replaced.
+    pub fn revocation_advice_for(&self, credential_id: &str) -> String {
         let advice = format!(
             "To end that access, revoke the certificate:\n  {}",
-            self.revoke_command()
+            self.revoke_command_for(credential_id)
         );
         if self.may_work_at_api_server() {
             return format!("{API_SERVER_IGNORES_REVOCATION}\n{advice}");

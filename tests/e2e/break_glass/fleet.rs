@@ -151,7 +151,7 @@ pub(super) fn identity_at(gateway: &Issuer, machine: &Machine) -> Identity {
 }
 
 /// Alice and Bob open an emergency session that replaces her current one.
-fn replace_session(quorum: &Quorum, selection: &[&str]) {
+pub(super) fn replace_session(quorum: &Quorum, selection: &[&str]) {
     let mut requester = quorum.start_with_share("alice", &open_args(selection));
     requester.wait_for("to replace it? [yes/no]");
     requester.send("yes");

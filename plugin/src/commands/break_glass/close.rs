@@ -1,16 +1,17 @@
 //! `close`: closes emergency sessions before they expire.
 
+mod clusters;
 mod revocation;
 
+use clusters::{Clusters, NotStored};
 use gatepass_break_glass::event::Event;
-use gatepass_break_glass::request::format_time;
 use gatepass_client::error::{CommandError as _, with_hint};
+use gatepass_client::os::runtime::block_on;
 use gatepass_client::text::escape::Escaped;
-use revocation::{NotRevoked, revoke};
+use zeroize::Zeroizing;
 
 use super::BreakGlassContext;
 use crate::break_glass::error::BreakGlassError;
-use crate::break_glass::hints::API_SERVER_IGNORES_REVOCATION;
 use crate::break_glass::session::{EmergencySession, EmergencySessionError, EmergencySessionStore};
 use crate::readiness::selection::Selection;
 
@@ -51,10 +52,10 @@ pub(super) fn close(ctx: &BreakGlassContext<'_>) -> Result<(), BreakGlassError> 
     // Contact the servers only after deleting all stored keys, because a request may hang until it
     // times out.
     for (session, key) in to_revoke {
-        let outcome = key
-            .map_err(NotRevoked::Key)
-            .and_then(|key| revoke(session, key, &Selection::all(ctx.resolver())));
-        ctx.terminal.say(&describe_revocation(session, &outcome));
+        let messages = make_last_requests(session, key, ctx);
+        for message in messages.unwrap_or_else(|error| revocation::warn_of_all(session, &error)) {
+            ctx.terminal.say(&message);
+        }
     }
 
     match (any_failed, any_closed) {
@@ -78,24 +79,15 @@ fn describe_outcome(
     }
 }
 
-fn describe_revocation(session: &EmergencySession, outcome: &Result<(), NotRevoked>) -> String {
-    let cluster = Escaped(&session.cluster);
-    if let Err(error) = outcome {
-        return format!(
-            "WARNING: the certificate for {cluster} remains valid until {} UTC, and its watches \
-             and shells stay open, because {error}. {}",
-            format_time(session.not_after),
-            session.revocation_advice()
-        );
-    }
-
-    let revoked = format!(
-        "The certificate for {cluster} is now revoked, so the gateway closes its watches and shells."
-    );
-    if session.may_work_at_api_server() {
-        return format!("{revoked}\n{API_SERVER_IGNORES_REVOCATION}");
-    }
-    revoked
+/// Returns the messages for the user.
+fn make_last_requests(
+    session: &EmergencySession,
+    key: Result<Zeroizing<String>, EmergencySessionError>,
+    ctx: &BreakGlassContext<'_>,
+) -> Result<Vec<String>, NotStored> {
+    let key = key.map_err(NotStored::Key)?;
+    let clusters = Clusters::new(session, key, &Selection::all(ctx.resolver()));
+    Ok(block_on(revocation::revoke_all(session, &clusters))?)
 }
 
 #[cfg(test)]

@@ -97,6 +97,9 @@ pub(super) fn open(
     )?;
     session.issuers = proposal.issuers;
     session.contexts = targets.contexts();
+    for previous in &previous_sessions {
+        session.replace(previous);
+    }
     save_session(&session, &key, ctx)?;
 
     terminal.say(&format!(
@@ -190,7 +193,7 @@ fn close_replaced(previous_sessions: Vec<EmergencySession>, ctx: &BreakGlassCont
         }
         ctx.terminal.say(&format!(
             "This replaces the previous emergency session, whose certificate remains valid until \
-             {} UTC. {}",
+             {} UTC, or until you close the new session. {}",
             format_time(session.not_after),
             session.revocation_advice()
         ));

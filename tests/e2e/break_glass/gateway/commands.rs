@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::DIRS;
 use crate::assertions::{assert_contains, unwrap_lines};
-use crate::break_glass::fleet::{assert_row, start_watch};
+use crate::break_glass::fleet::{assert_row, replace_session, start_watch};
 
 const REMOVE_CA: &str = "docs/api-server-cas.md#remove-a-ca";
 
@@ -257,6 +257,45 @@ fn close_ends_the_sessions_watches() {
     until("the watch ends", || watch.exit_status());
     quorum.run_ceremony(&OPEN_ARGS).expect_ok();
     alice.kubectl_in_emergency_session(&["get", "secrets"]);
+}
+
+#[test]
+fn close_ends_the_watches_of_the_sessions_that_were_replaced() {
+    let world = World::behind_gateway(&DIRS, "close-replaced");
+    let quorum = make_kit(&world, &[]);
+    let alice = quorum.participant("alice");
+    world.issuer.trust_kits(&json!([{"kit": quorum.file}]));
+    quorum.run_ceremony(&OPEN_ARGS).expect_ok();
+    let mut watch = start_watch(alice, "here");
+    replace_session(&quorum, &[]);
+    replace_session(&quorum, &[]);
+    assert!(watch.exit_status().is_none(), "the repair goes on");
+
+    let close = alice.run(&["close"]).expect_ok();
+
+    assert!(!close.stderr.contains("WARNING"), "{close:?}");
+    until("the first session's watch ends", || watch.exit_status());
+}
+
+#[test]
+fn revoked_session_says_how_to_revoke_the_one_that_it_replaced() {
+    let world = World::behind_gateway(&DIRS, "close-revoked");
+    let quorum = make_kit(&world, &[]);
+    let alice = quorum.participant("alice");
+    world.issuer.trust_kits(&json!([{"kit": quorum.file}]));
+    let current_id = || {
+        let id = &emergency_sessions(alice)[0]["credentialId"];
+        id.as_str().expect("a string").to_owned()
+    };
+    quorum.run_ceremony(&OPEN_ARGS).expect_ok();
+    let first = current_id();
+    replace_session(&quorum, &[]);
+    let revoke = ["revoke", "--credential-id", &current_id()];
+    alice.machine.gatepass(&revoke).expect_ok();
+
+    let close = alice.run(&["close"]).expect_ok();
+
+    assert_contains(&close.stderr, &format!("revoke --credential-id {first}"));
 }
 
 #[test]

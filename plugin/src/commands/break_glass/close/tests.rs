@@ -108,7 +108,8 @@ fn continues_after_key_deletion_fails() {
 
     // A key that cannot be read cannot revoke its certificate either.
     let key = machine.sessions.load_key(&first, Ok(&machine.store));
-    let message = describe_revocation(&first, &key.map(drop).map_err(NotRevoked::Key));
+    let error = NotStored::Key(key.map(drop).unwrap_err());
+    let message = revocation::warn_of_all(&first, &error).remove(0);
     assert!(
         message.ends_with(&format!("--credential-id {}", first.credential_id)),
         "{message}"
