@@ -72,6 +72,17 @@ pub struct EmergencySession {
     /// revoking them at once would cut the shells in which the repair is under way.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub replaced: Vec<CertificateId>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unsent_evidence: Option<UnsentEvidence>,
+}
+
+/// The proof of who signed a certificate, for the gateways that have not recorded it yet.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnsentEvidence {
+    /// The log event of the grant. It stays untyped, so that it can never make a session unreadable.
+    pub event: serde_json::Value,
+    /// The URLs of those gateways.
+    pub gateways: Vec<String>,
 }
 
 /// What is needed to revoke a certificate.
@@ -165,6 +176,7 @@ impl EmergencySession {
             credential_id: credential_id(&leaf.contents),
             certificate: certificate.into(),
             replaced: Vec::new(),
+            unsent_evidence: None,
         })
     }
 
@@ -173,6 +185,14 @@ impl EmergencySession {
             credential_id: self.credential_id.clone(),
             not_after: self.not_after,
         }
+    }
+
+    /// Records that the gateways with these URLs have the session's evidence.
+    pub fn mark_evidence_sent(&mut self, gateways: &[String]) {
+        self.unsent_evidence.take_if(|unsent| {
+            unsent.gateways.retain(|url| !gateways.contains(url));
+            unsent.gateways.is_empty()
+        });
     }
 
     /// Records that this session replaces `previous`, and with it those that `previous` replaced.

@@ -2,6 +2,7 @@
 //! cluster also by its own server and CA. `open` needs access to each cluster by any route, and a
 //! drill needs the server that the kit was made for to accept it by the route that kubectl takes.
 
+use std::collections::BTreeSet;
 use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -150,6 +151,14 @@ impl<'a> KitTargets<'a> {
             .filter_map(KitTarget::issuer)
             .map(str::to_owned);
         Ok(Issuers::try_from(issuers.collect::<Vec<_>>())?)
+    }
+
+    /// The URL of each gateway, once.
+    pub fn gateways(&self) -> Vec<String> {
+        let routes = self.all.iter().flat_map(|target| &target.route);
+        let gateways = routes.filter(|route| route.is_gateway);
+        let urls = BTreeSet::from_iter(gateways.map(|route| route.endpoint.url.clone()));
+        urls.into_iter().collect()
     }
 
     /// The contexts of [`Self::issuers`].

@@ -65,14 +65,9 @@ impl EmergencySessionStore {
     ) -> Result<(), EmergencySessionError> {
         create_private_dir(&self.dir)?;
         let path = self.path(session);
-        let json =
-            serde_json::to_vec_pretty(session).expect("an emergency session serializes to JSON");
 
         // Write the session before its key, so that a killed process leaves no orphaned key.
-        write_atomically(&path, &json).map_err(|source| EmergencySessionError::File {
-            path: path.clone(),
-            source,
-        })?;
+        self.write(session)?;
 
         let lifetime = MAX_LIFETIME.unsigned_abs();
         let saved = store
@@ -84,6 +79,22 @@ impl EmergencySessionStore {
             let _ = fs::remove_file(&path);
             EmergencySessionError::KeyNotSaved(error)
         })
+    }
+
+    /// Saves a change to a session, unless it has been closed meanwhile.
+    pub fn update(&self, session: &EmergencySession) -> Result<(), EmergencySessionError> {
+        if !self.path(session).exists() {
+            return Ok(());
+        }
+        self.write(session)
+    }
+
+    fn write(&self, session: &EmergencySession) -> Result<(), EmergencySessionError> {
+        let path = self.path(session);
+        let json =
+            serde_json::to_vec_pretty(session).expect("an emergency session serializes to JSON");
+        write_atomically(&path, &json)
+            .map_err(|source| EmergencySessionError::File { path, source })
     }
 
     /// Lists all sessions. If no session was ever opened, this costs a single failed directory

@@ -1,9 +1,11 @@
 //! `close`: closes emergency sessions before they expire.
 
 mod clusters;
+mod evidence;
 mod revocation;
 
 use clusters::{Clusters, NotStored};
+use futures_util::future::join;
 use gatepass_break_glass::event::Event;
 use gatepass_client::error::{CommandError as _, with_hint};
 use gatepass_client::os::runtime::block_on;
@@ -87,7 +89,25 @@ fn make_last_requests(
 ) -> Result<Vec<String>, NotStored> {
     let key = key.map_err(NotStored::Key)?;
     let clusters = Clusters::new(session, key, &Selection::all(ctx.resolver()));
-    Ok(block_on(revocation::revoke_all(session, &clusters))?)
+
+    // A gateway accepts the evidence of a revoked certificate, so neither request waits.
+    let (warning, messages) = block_on(join(
+        evidence::send(session, &clusters),
+        revocation::revoke_all(session, &clusters),
+    ))?;
+    Ok(warning.into_iter().chain(messages).collect())
+}
+
+/// Sends the evidence of a session that `open` has replaced.
+pub(super) fn send_evidence(
+    session: &EmergencySession,
+    key: Zeroizing<String>,
+    ctx: &BreakGlassContext<'_>,
+) {
+    let clusters = Clusters::new(session, key, &Selection::all(ctx.resolver()));
+    if let Ok(Some(warning)) = block_on(evidence::send(session, &clusters)) {
+        ctx.terminal.say(&warning);
+    }
 }
 
 #[cfg(test)]

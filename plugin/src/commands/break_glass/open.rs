@@ -22,16 +22,20 @@ use gatepass_client::os::runtime::block_on;
 use gatepass_client::store::Store;
 use gatepass_client::text::escape::{self, Escaped};
 use rand_core::OsRng;
+use serde_json::json;
 use time::Duration;
+use zeroize::Zeroizing;
 
 use super::selection;
-use super::{BreakGlassContext, outcomes};
+use super::{BreakGlassContext, close, outcomes};
 use crate::break_glass::error::BreakGlassError;
 use crate::break_glass::evidence::Evidence;
 use crate::break_glass::files::check_writable;
 use crate::break_glass::kits::KitStore;
 use crate::break_glass::route::ProbedRoute;
-use crate::break_glass::session::{EmergencySession, EmergencySessionError, EmergencySessionStore};
+use crate::break_glass::session::{
+    EmergencySession, EmergencySessionError, EmergencySessionStore, UnsentEvidence,
+};
 use crate::break_glass::shares;
 use crate::cli::break_glass::{CeremonyArgs, DrillArgs, OpenArgs};
 use crate::readiness::selection::Selection;
@@ -97,6 +101,11 @@ pub(super) fn open(
     )?;
     session.issuers = proposal.issuers;
     session.contexts = targets.contexts();
+    let event = Event::from(&grant);
+    session.unsent_evidence = Some(UnsentEvidence {
+        event: json!(event),
+        gateways: targets.gateways(),
+    });
     for previous in &previous_sessions {
         session.replace(previous);
     }
@@ -114,15 +123,25 @@ pub(super) fn open(
             String::new()
         }
     ));
-    close_replaced(previous_sessions, ctx);
+    let replaced = close_replaced(previous_sessions, ctx);
     targets.await_probes(probes);
 
     let evidence = Evidence {
-        event: Event::from(&grant),
+        event,
         certificate: &certificate.pem,
         key: &key.pem(),
     };
-    outcomes::finish_open(&targets, &evidence, ctx)
+    let (route_outcomes, recorded_by) = outcomes::try_routes(&targets, &evidence)?;
+    session.mark_evidence_sent(&recorded_by);
+    if let Err(error) = EmergencySessionStore::new(ctx.paths).update(&session) {
+        tracing::info!(%error, "failed to note which gateways have the evidence");
+    }
+    let result = outcomes::finish_open(&targets, route_outcomes, ctx);
+
+    for (session, key) in replaced {
+        close::send_evidence(&session, key, ctx);
+    }
+    result
 }
 
 /// Returns the open sessions that the new one would replace, if the user agrees to that.
@@ -181,13 +200,24 @@ fn save_session(
     Ok(())
 }
 
-fn close_replaced(previous_sessions: Vec<EmergencySession>, ctx: &BreakGlassContext<'_>) {
+/// Returns the sessions whose evidence is not sent yet, each with the key that this needs.
+fn close_replaced(
+    previous_sessions: Vec<EmergencySession>,
+    ctx: &BreakGlassContext<'_>,
+) -> Vec<(EmergencySession, Zeroizing<String>)> {
     let sessions = EmergencySessionStore::new(ctx.paths);
 
     // The new session's key may have gone to a file, but the keys of earlier sessions are in the
     // configured store.
     let store = ctx.settings.store(ctx.paths);
+    let mut with_unsent_evidence = Vec::new();
     for session in previous_sessions {
+        if session.unsent_evidence.is_some()
+            && let Ok(key) = sessions.load_key(&session, store.as_ref())
+        {
+            with_unsent_evidence.push((session.clone(), key));
+        }
+
         if let Err(error) = sessions.close(&session, store.as_ref()) {
             tracing::info!(%error, "failed to completely remove the previous emergency session");
         }
@@ -198,6 +228,7 @@ fn close_replaced(previous_sessions: Vec<EmergencySession>, ctx: &BreakGlassCont
             session.revocation_advice()
         ));
     }
+    with_unsent_evidence
 }
 
 /// Rehearses a ceremony and checks that emergency access would work.

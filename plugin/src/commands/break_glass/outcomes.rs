@@ -1,6 +1,8 @@
 //! Reports each route of a kit before a ceremony, after `open` and after a drill, and decides
 //! whether the command succeeds.
 
+use std::cell::RefCell;
+
 use gatepass_client::error::Error;
 use gatepass_client::os::runtime::block_on;
 use gatepass_client::os::terminal::DeferredUi;
@@ -102,13 +104,13 @@ pub(super) fn finish_drill(
     Err(BreakGlassError::NotReady { reason, remedy }.into())
 }
 
-/// Tries the open session by each route, sends the evidence to the gateways, and prints a command
-/// that uses the session.
-pub(super) fn finish_open(
+/// Tries the open session by each route, and sends the evidence to the gateways. Also returns the
+/// URLs of those that have recorded it.
+pub(super) fn try_routes(
     targets: &KitTargets<'_>,
     evidence: &Evidence<'_>,
-    ctx: &BreakGlassContext<'_>,
-) -> Result<(), Error> {
+) -> Result<(Vec<RouteOutcome>, Vec<String>), Error> {
+    let recorded_by = RefCell::new(Vec::new());
     let try_route = async |target: &KitTarget<'_>| {
         let route = target.route.as_ref().map_err(Clone::clone)?;
         let namespace = target.context.and_then(|context| context.namespace());
@@ -118,9 +120,22 @@ pub(super) fn finish_open(
         }
 
         let (access, record) = tokio::join!(access, evidence.send(route));
+        if record.is_ok() {
+            recorded_by.borrow_mut().push(route.endpoint.url.clone());
+        }
         open_outcome(&route.verdict, access, Some(record))
     };
-    let mut outcomes = block_on(for_each_cluster(&targets.all, try_route))?;
+
+    let outcomes = block_on(for_each_cluster(&targets.all, try_route))?;
+    Ok((outcomes, recorded_by.take()))
+}
+
+/// Prints the outcomes of [`try_routes`], and a command that uses the session.
+pub(super) fn finish_open(
+    targets: &KitTargets<'_>,
+    mut outcomes: Vec<RouteOutcome>,
+    ctx: &BreakGlassContext<'_>,
+) -> Result<(), Error> {
     let command = first_working_command(targets, &mut outcomes, ctx);
 
     ctx.terminal.say(if targets.is_fleet() {

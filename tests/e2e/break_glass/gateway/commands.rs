@@ -299,6 +299,37 @@ fn revoked_session_says_how_to_revoke_the_one_that_it_replaced() {
 }
 
 #[test]
+fn gateway_that_was_down_learns_who_approved_when_the_session_ends() {
+    let mut world = World::behind_gateway(&DIRS, "late-evidence");
+    let quorum = make_kit(&world, &[]);
+    let alice = quorum.participant("alice");
+    world.issuer.trust_kits(&json!([{"kit": quorum.file}]));
+    let mut open_during_outage = || {
+        world.issuer.shut_down();
+        let mut requester = quorum.start_with_share("alice", &OPEN_ARGS);
+        requester.wait_for("anyway? [yes/no]");
+        requester.send("yes");
+        let (_approver, response) = quorum.approve_request("bob", &requester.next_message());
+        requester.send(&response);
+        requester.finish().expect_open_without_access();
+        world.issuer.start_again();
+    };
+
+    open_during_outage();
+    alice.run(&["close"]).expect_ok();
+
+    open_during_outage();
+    replace_session(&quorum, &[]);
+    // A new replica would record the last session again if it were sent twice.
+    world.issuer.restart();
+    alice.run(&["close"]).expect_ok();
+
+    let records = world.issuer.audit();
+    let holders = records.iter().filter_map(|it| it.pointer("/grant/holders"));
+    assert_eq!(Vec::from_iter(holders), [&json!(["alice", "bob"]); 3]);
+}
+
+#[test]
 fn close_says_how_to_revoke_if_it_could_not() {
     let mut world = World::behind_gateway(&DIRS, "close-outage");
     let quorum = make_kit(&world, &[]);

@@ -1,5 +1,7 @@
 //! Makes a closed session's last requests, with the key that is now only in memory.
 
+use std::rc::Rc;
+
 use futures_util::future::select_ok;
 use gatepass_break_glass::kit::pinned_ca;
 use gatepass_client::exec_credential::{ClientIdentity, ExecCredential};
@@ -34,7 +36,7 @@ pub(super) enum NotStored {
 
 /// The clusters in which a session's certificate is valid.
 pub(super) struct Clusters {
-    credential: ExecCredential,
+    credential: Rc<ExecCredential>,
     clusters: Vec<Cluster>,
 }
 
@@ -59,8 +61,20 @@ impl Clusters {
             expires: session.not_after,
         };
         Self {
-            credential,
+            credential: credential.into(),
             clusters: clusters_of(session, selection),
+        }
+    }
+
+    /// Selects the servers with these URLs.
+    pub(super) fn only_at(&self, urls: &[String]) -> Self {
+        let server = |url: &String| {
+            let routes = self.clusters.iter().flat_map(|cluster| &cluster.routes);
+            Cluster::new(url, routes.filter(|route| route.url == *url).cloned())
+        };
+        Self {
+            credential: Rc::clone(&self.credential),
+            clusters: urls.iter().map(server).collect(),
         }
     }
 
