@@ -20,6 +20,7 @@ use gatepass_enforcement::clock::Clock;
 use gatepass_enforcement::kubernetes::clients::Clients;
 use gatepass_enforcement::kubernetes::failure::error_message;
 use gatepass_enforcement::kubernetes::lookup::get_if_exists;
+use gatepass_enforcement::kubernetes::server_time::server_time;
 use gatepass_enforcement::revocations::{RevocationObject, STATUS_QUEUE_SIZE, StatusQueue, View};
 use gatepass_transport::sync::lock;
 use kube::api::{Patch, PatchParams};
@@ -198,9 +199,28 @@ impl StatusReporter {
 
     /// Reads a revocation's status; `None` if the object does not exist.
     pub(crate) async fn status(&self, name: &str) -> Result<Option<Status>, String> {
+        Ok(self.read(name).await?.map(|object| object.stored.status))
+    }
+
+    /// Reads a revocation, and its age by the API server's clock.
+    pub(crate) async fn read_with_age(
+        &self,
+        name: &str,
+    ) -> Result<Option<(RevocationObject, Duration)>, String> {
+        let Some(object) = self.read(name).await? else {
+            return Ok(None);
+        };
+
+        let now = server_time(&self.clients.slow.client).await;
+        let now = now.map_err(|error| error.to_string())?;
+        let age = now.since(object.created_at().unwrap_or(Timestamp::MIN));
+        Ok(Some((object, age)))
+    }
+
+    async fn read(&self, name: &str) -> Result<Option<RevocationObject>, String> {
         let object = get_if_exists(&self.clients.slow.api, name).await;
         let object = object.map_err(|error| error_message(&error))?;
-        Ok(object.map(|object| RevocationObject::new(object).stored.status))
+        Ok(object.map(RevocationObject::new))
     }
 
     /// Waits until the replicas have written a new revocation's status, and returns it. The status

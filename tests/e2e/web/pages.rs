@@ -113,6 +113,21 @@ pub(super) fn printed_command(tab: &Tab) -> Vec<String> {
     words.skip(2).map(str::to_owned).collect()
 }
 
+/// Sends a button's form twice at once, as a double click does, and shows the second response.
+fn press_twice(tab: &Tab, button: &str) {
+    let loads = tab.load_count();
+    tab.run(&format!(
+        "const button = [...document.querySelectorAll('button')]
+             .find((it) => (it.ariaLabel ?? it.textContent) === '{button}');
+         button.form.target = '_blank';
+         button.click();
+         setTimeout(() => {{ button.form.target = ''; button.click(); }}, 200);"
+    ));
+    until("the second response has arrived", || {
+        tab.load_count() > loads
+    });
+}
+
 fn revocation_names(world: &World) -> String {
     world.cluster.admin_ok(&["get", "revocations", "-o=name"])
 }
@@ -128,7 +143,8 @@ fn undo_deletes_only_the_new_revocation_and_a_reload_repeats_nothing() {
     let carol = log_in(&world, "carol", "carol", "pages-security");
 
     carol.open(&format!("{}/v1/people?filter=eve", world.issuer.url));
-    carol.press("Revoke eve").wait_for_text("is in effect");
+    press_twice(&carol, "Revoke eve");
+    carol.wait_for_text("is in effect");
     assert_eq!(carol.run("document.getElementById('filter').value"), "eve");
     carol.open(&carol.url()).wait_for_text("is in effect");
 
@@ -260,7 +276,8 @@ fn approver_learns_what_became_of_a_decision() {
 
     // The requester has added the field of the other button to the link.
     ben.open(&format!("{link}?agree=yes"));
-    let text = ben.press("Deny").wait_for_text("Denied by");
+    press_twice(&ben, "Deny");
+    let text = ben.wait_for_text("Denied by");
     assert!(!text.contains("no one yet"), "{text}");
     ben.check_accessibility("denied");
     requester.wait_for("ben denied the request");

@@ -45,7 +45,7 @@ pub async fn verified_server_time(client: &Client, clock: &Clock) -> Result<Time
     Ok(time)
 }
 
-pub(crate) async fn server_time(client: &Client) -> Result<Timestamp, SweepError> {
+pub async fn server_time(client: &Client) -> Result<Timestamp, SweepError> {
     let request = Request::get("/version").body(Body::empty());
     let response = client.send(request.expect("the request is valid")).await?;
 

@@ -2,6 +2,7 @@
 //! revocations. The *Revoke* button creates a revocation as the logged-in user.
 
 mod api;
+mod creation;
 mod filter;
 mod page;
 mod result;
@@ -107,7 +108,7 @@ pub(super) async fn revoke(
         return Err(refuse(why));
     }
 
-    let created = api::create_revocation(&browser, &spec).await;
+    let created = creation::create_once(&browser, operator.session_id(), &spec).await;
     let name = created.map_err(creation_failed)?;
 
     // The next page reads the status, and says so if there is none.

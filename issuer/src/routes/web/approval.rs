@@ -164,12 +164,24 @@ pub(super) async fn submit(
         "yes" => sudo.approve(&id, &mut audit_context).await.map(|request| {
             browser.begin_login(LoginGoal::Approval(id), request.login, Some(nonce))
         }),
-        _ => sudo
-            .deny(&id, &mut audit_context)
-            .await
-            .map(|_| Ok(redirect_to_request(&id))),
+        _ => match sudo.deny(&id, &mut audit_context).await {
+            // A double click sends the form twice, and the browser shows only the second response.
+            Err(refusal) if !has_denied(&browser, &sudo, &credential, &id).await => Err(refusal),
+            _ => Ok(Ok(redirect_to_request(&id))),
+        },
     };
     result.map_err(|refusal| refuse(&browser, &audit_context, refusal, &shown_id))?
+}
+
+async fn has_denied(
+    browser: &BrowserRequest,
+    sudo: &SudoHandler<'_>,
+    viewer: &GatewayCredential,
+    id: &str,
+) -> bool {
+    let stored = browser.app.sudo_requests.get(id, browser.cluster()).await;
+    let request = stored.ok().and_then(|it| sudo.to_api(&it.request).ok());
+    request.is_some_and(|it| it.denied_by.as_ref() == Some(&viewer.identity().username))
 }
 
 /// Completes an approval with the ID token from the login that `submit` started.

@@ -29,15 +29,16 @@ async fn start_api_server(issuer: &TestIssuer) -> (String, CreatedSpecs) {
                 Json(json!({"message": "denied by RBAC"})),
             );
         }
-        let Ok(mut revocation) = serde_json::from_str::<Value>(&body) else {
+        let Ok(revocation) = serde_json::from_str::<Value>(&body) else {
             return (StatusCode::OK, Json(json!({})));
         };
+        let name = revocation["metadata"]["name"].as_str().unwrap().to_owned();
+        if store.state().objects.contains_key(&name) {
+            return (StatusCode::CONFLICT, Json(json!({"message": "exists"})));
+        }
         specs.lock().unwrap().push(revocation["spec"].clone());
-        revocation["metadata"]["name"] = "user-1".into();
-        (
-            StatusCode::CREATED,
-            Json(store.state().insert("user-1", revocation)),
-        )
+        let stored = store.state().insert(&name, revocation);
+        (StatusCode::CREATED, Json(stored))
     });
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
@@ -162,8 +163,7 @@ async fn blocks_user_who_is_not_listed() {
     let (status, page) = carol.block(" idp:alice ", "same-origin").await;
     assert_eq!(status, 200);
     assert!(
-        page.contains("<pre>kubectl gatepass unrevoke user-1</pre>")
-            && !page.contains("notice warning")
+        page.contains("<pre>kubectl gatepass unrevoke user-") && !page.contains("notice warning")
     );
     assert!(
         page.contains("Also blocked under any other name: UID "),
@@ -174,6 +174,34 @@ async fn blocks_user_who_is_not_listed() {
         (&spec["target"], &spec["blockIssuance"]),
         (&json!({"user": "idp:alice"}), &json!(true))
     );
+}
+
+#[tokio::test]
+async fn repeated_form_has_one_effect_unless_it_comes_later_or_the_object_has_changed() {
+    let issuer = issuer();
+    let (url, created_specs) = start_api_server(&issuer).await;
+    let mut carol = Browser::visit(&issuer, &url, "carol").await;
+    let mut double_click = async || {
+        carol.block("idp:alice", "same-origin").await;
+        let first_result = carol.location.clone();
+        carol.block("idp:alice", "same-origin").await;
+        assert_eq!(carol.location, first_result);
+        created_specs.lock().unwrap().len()
+    };
+    let change_all = |pointer: &str, value: Value| {
+        for object in issuer.api_server.state().objects.values_mut() {
+            *object.pointer_mut(pointer).unwrap() = value.clone();
+        }
+    };
+
+    assert_eq!(double_click().await, 1);
+
+    let earlier = NOW.add_seconds(-11).to_rfc3339();
+    change_all("/metadata/creationTimestamp", earlier.into());
+    assert_eq!(double_click().await, 2);
+
+    change_all("/spec/blockIssuance", false.into());
+    assert_eq!(double_click().await, 3);
 }
 
 #[tokio::test]
@@ -316,7 +344,7 @@ async fn result_is_shown_without_the_list_during_an_outage() {
         issuer.set_clock_offset(seconds);
 
         let page = carol.open(&link).await;
-        for expected in ["may still have access", "unrevoke user-1", "unavailable"] {
+        for expected in ["may still have access", "unrevoke user-", "unavailable"] {
             assert!(page.contains(expected), "{page}");
         }
         assert!(!page.contains("idp:paul"), "{page}");

@@ -9,7 +9,7 @@ use axum::http::header::{ACCEPT, ACCEPT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, 
 use axum::http::{HeaderValue, Method, StatusCode, Uri};
 use axum::response::Response;
 use gatepass_api::revocation::stored::StoredRevocation;
-use gatepass_api::revocation::{API_VERSION, GROUP, KIND, PLURAL, RevocationSpec};
+use gatepass_api::revocation::{GROUP, PLURAL, Revocation};
 use gatepass_enforcement::gateway::CredentialSource;
 use gatepass_transport::upload::Upload;
 use serde_json::{Value, json};
@@ -33,30 +33,21 @@ pub(super) async fn list_revocations(
     send(browser, source, REVOCATIONS_URI, None).await
 }
 
-/// Returns the name of the new object.
 pub(super) async fn create_revocation(
     browser: &BrowserRequest,
-    spec: &RevocationSpec,
-) -> Result<String, ApiFailure> {
-    let metadata = json!({"generateName": "user-"});
-    let object =
-        json!({"apiVersion": API_VERSION, "kind": KIND, "metadata": metadata, "spec": spec});
-    let response = send(
-        browser,
-        CredentialSource::Cookie,
-        REVOCATIONS_URI,
-        Some(object),
-    )
-    .await;
+    revocation: &Revocation,
+) -> Result<(), ApiFailure> {
+    let object = Some(json!(revocation));
+    let response = send(browser, CredentialSource::Cookie, REVOCATIONS_URI, object).await;
 
     let created = StoredRevocation::from_object(&read_object(response).await?);
-    if created.name.is_empty() {
+    if !created.has_effect_of(&revocation.spec) {
         return Err(ApiFailure {
             status: StatusCode::BAD_GATEWAY,
             detail: "the response is incomplete".into(),
         });
     }
-    Ok(created.name)
+    Ok(())
 }
 
 /// Whether the user may create revocations. If the API server does not say, the user may try.
