@@ -180,7 +180,14 @@ fn lists_blocks_and_many_groups_and_filters_them() {
         .wait_for_text("Access denied");
 
     let carol = log_in(&world, "carol", "carol", "pages-security");
-    carol.wait_for_text("the newest 25 of 30");
+    let newest = carol.wait_for_text("1 to 25 of 30");
+    let oldest = carol.click("Older").wait_for_text("26 to 30 of 30");
+    let count_blocks = |text: &str| text.matches("unrevoke leaver-").count();
+    assert_eq!((count_blocks(&newest), count_blocks(&oldest)), (25, 5));
+    carol.click("Newer").wait_for_text("1 to 25 of 30");
+
+    let first_field = "document.querySelector('input:not([type=hidden])').id";
+    assert_eq!(carol.run(first_field), "filter");
     carol.run("document.querySelector('details').open = true");
     let measure = |script: &str| carol.run(script).as_f64().expect("a number");
     assert!(measure("document.querySelector('details').offsetWidth") > 450.0);
@@ -195,6 +202,32 @@ fn lists_blocks_and_many_groups_and_filters_them() {
         carol.open(&format!("{page}?filter={filter}"));
         let text = carol.wait_for_text(shown);
         assert!(!text.contains(hidden), "{text}");
+    }
+}
+
+#[test]
+#[ignore = "node: needs Chromium"]
+fn row_of_a_block_shows_its_status_and_the_name_behind_a_uid() {
+    let world = start_with_own_cluster("rows");
+    let alice = world.machine_via_gateway("alice").whoami();
+    for (name, target) in [
+        ("by-id", json!({"uid": alice["uid"]})),
+        ("misspelled", json!({"user": "evve"})),
+    ] {
+        let spec = json!({"target": target, "blockIssuance": true});
+        world.cluster.apply(&revocation(name, &spec));
+    }
+    let carol = log_in(&world, "carol", "carol", "pages-security");
+
+    for (filter, name, status) in [
+        ("alice", "by-id", "Checked"),
+        ("evve", "misspelled", "check the spelling"),
+    ] {
+        let page = format!("{}/v1/people?filter={filter}", world.issuer.url);
+        until("the row has its status", || {
+            let text = carol.open(&page).wait_for_text("Blocks (");
+            text.contains(&format!("unrevoke {name}")) && text.contains(status)
+        });
     }
 }
 

@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use gatepass_api::revocation::status::{ACCEPTED, Condition};
 use gatepass_api::revocation::{RevocationSpec, Target, lift};
 use gatepass_core::policy::revocation::{RevocationView, ValidRevocation, replacement_name};
 use gatepass_core::timestamp::Timestamp;
@@ -35,6 +36,8 @@ pub struct Block {
     /// Its `loggedInBefore`, which unlike its creation time survives a restore.
     pub since: Timestamp,
     pub expires_at: Option<Timestamp>,
+    /// The reason of its `Accepted` condition. It is empty until an issuer has written one.
+    pub status: String,
 }
 
 /// The blocks in a list, by name.
@@ -131,6 +134,7 @@ impl Blocks {
                 reason: revocation.spec().reason.clone(),
                 since: revocation.logged_in_before(),
                 expires_at: revocation.expires_at(),
+                status: known.object.status.reason().to_owned(),
             })
         };
         self.known.iter().filter_map(describe).collect()
@@ -279,9 +283,15 @@ fn expiry_of(object: &RevocationObject) -> Timestamp {
     expiry.map_or(Timestamp::MAX, Timestamp::from_unix)
 }
 
-/// A copy without the conditions, which take most of an object's memory.
+/// A copy without the details of the conditions, which take most of an object's memory.
 fn compact(object: &RevocationObject) -> RevocationObject {
+    let accepted = Condition {
+        kind: ACCEPTED.into(),
+        reason: object.status.reason().into(),
+        ..Condition::default()
+    };
+
     let mut object = object.clone();
-    object.stored.status.conditions = Vec::new();
+    object.stored.status.conditions = vec![accepted];
     object
 }

@@ -2,6 +2,7 @@
 //! revocations. The *Revoke* button creates a revocation as the logged-in user.
 
 mod api;
+mod blocks;
 mod creation;
 mod filter;
 mod page;
@@ -15,6 +16,7 @@ use axum::Json;
 use axum::body::Body;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Redirect, Response};
+use blocks::BlockTable;
 use filter::Filter;
 use gatepass_api::path;
 use gatepass_api::revocation::verdict::{CONFIRMATION_TIMEOUT, SETTLE_TIME, Verdict};
@@ -162,7 +164,8 @@ async fn render_page(browser: &BrowserRequest) -> Result<Response, EarlyResponse
         Err(refusal) => return Err(refusal),
     };
 
-    let (result, lists) = tokio::join!(read_result(browser, &viewer), read_lists(browser));
+    let filter = Filter::new(&browser.field("filter"));
+    let (result, lists) = tokio::join!(read_result(browser, &viewer), read_lists(browser, &filter));
     let (status, warnings, lists) = match lists {
         Ok(lists) => (StatusCode::OK, missing_replicas(&lists), Some(lists)),
         Err(failure) if result.is_some() => {
@@ -183,7 +186,7 @@ async fn render_page(browser: &BrowserRequest) -> Result<Response, EarlyResponse
         viewer: &viewer.identity().username,
         result,
         warnings,
-        filter: Filter::new(&browser.field("filter")),
+        filter,
         lists,
     };
     Ok((status, html_page("Active users", &page)).into_response())
@@ -197,7 +200,7 @@ async fn read_result(browser: &BrowserRequest, viewer: &GatewayCredential) -> Op
 }
 
 /// Fails unless the gateway admits the viewer, and the API server lets them list revocations.
-async fn read_lists(browser: &BrowserRequest) -> Result<Lists, ApiFailure> {
+async fn read_lists(browser: &BrowserRequest, filter: &Filter) -> Result<Lists, ApiFailure> {
     let permissions = async {
         api::read_object(api::list_revocations(browser, CredentialSource::Cookie).await).await?;
         Ok(api::may_revoke(browser).await)
@@ -211,12 +214,21 @@ async fn read_lists(browser: &BrowserRequest) -> Result<Lists, ApiFailure> {
             })
         })?;
 
+    let skip = browser.field(blocks::SKIP_PARAMETER).parse().unwrap_or(0);
+    let accounts = browser.app.statuses.known_accounts();
+    let blocks = BlockTable::new(
+        &browser.app.blocks(),
+        &accounts,
+        filter,
+        skip,
+        browser.now(),
+    );
+
     Ok(Lists {
         activity: replicas::cluster_activity(&browser.gateway, browser.cluster(), browser.now())
             .await,
-        blocks: browser.app.blocks(),
+        blocks,
         may_revoke,
-        now: browser.now(),
     })
 }
 

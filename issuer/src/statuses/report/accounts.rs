@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use gatepass_api::revocation::Target;
-use gatepass_core::policy::revocation::accounts::NamedAccount;
+use gatepass_core::policy::revocation::accounts::{KnownAccounts, NamedAccount};
 use gatepass_enforcement::revocations::RevocationObject;
 
 use super::StatusReporter;
@@ -18,6 +18,10 @@ impl StatusReporter {
             }
         };
         self.accounts.sync_forever(record, on_restored).await;
+    }
+
+    pub(crate) fn known_accounts(&self) -> KnownAccounts {
+        self.accounts.seen().accounts.clone()
     }
 
     /// A replica that no longer runs may have seen the target of a new revocation.
