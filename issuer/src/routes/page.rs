@@ -58,6 +58,16 @@ pub(super) struct Notice {
     pub(super) message: String,
     /// The next steps. The first is highlighted.
     pub(super) links: Vec<Link>,
+    pub(super) viewer: Option<Viewer>,
+}
+
+/// The account that was refused. Its user may have meant to use another one.
+#[derive(Clone)]
+pub(super) struct Viewer {
+    pub(super) cluster: String,
+    pub(super) username: String,
+    /// The page to return to after a logout.
+    pub(super) path: String,
 }
 
 #[derive(Clone)]

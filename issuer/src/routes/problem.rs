@@ -71,6 +71,7 @@ impl Problem {
             title,
             message,
             links: Vec::new(),
+            viewer: None,
         }
     }
 

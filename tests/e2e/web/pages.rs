@@ -69,7 +69,8 @@ fn administrator_blocks_a_user_with_a_long_name() {
     let page = format!("{}/v1/people", world.issuer.url);
     let group = "CN=Developers,OU=Engineering,OU=Groups,DC=emea,DC=example,DC=com";
     let alexandra = log_in(&world, "alexandra", LONG_NAME, group);
-    alexandra.wait_for_text("Access denied");
+    let account = format!("logged in as {LONG_NAME}");
+    assert_contains(&alexandra.wait_for_text("Access denied"), &account);
     let carol = log_in(&world, "carol", "carol@example.com", "pages-security");
 
     carol.wait_for_text(LONG_NAME);
@@ -83,6 +84,7 @@ fn administrator_blocks_a_user_with_a_long_name() {
         let text = alexandra.open(&page).wait_for_text("request ID");
         text.contains("Your access was revoked: ended by carol@example.com.")
     });
+    alexandra.wait_for_text(&account);
     alexandra.check_accessibility("revoked");
     let text = alexandra
         .press("Log in again")
@@ -91,7 +93,9 @@ fn administrator_blocks_a_user_with_a_long_name() {
         text.contains("request ID") && !text.contains("Log in again"),
         "{text}"
     );
+    assert_contains(&text, &account);
     alexandra.check_accessibility("blocked");
+    alexandra.press("Log out").wait_for_text("Logged out");
 
     carol.open(&page).check_accessibility("denied");
 
@@ -126,6 +130,12 @@ fn press_twice(tab: &Tab, button: &str) {
     until("the second response has arrived", || {
         tab.load_count() > loads
     });
+}
+
+/// Cancels the login on the identity provider's page.
+fn cancel_login(tab: &Tab) {
+    tab.run("document.forms[0].action = location.pathname + '/abort'");
+    tab.press("sign in");
 }
 
 fn revocation_names(world: &World) -> String {
@@ -289,6 +299,10 @@ fn approver_learns_what_became_of_a_decision() {
     let link = format!("{}{}", world.issuer.url, requester.wait_for("\n").trim());
     let ben = log_in(&world, "ben", "ben", "oncall");
 
+    ben.open(&link).press("Approve");
+    cancel_login(&ben);
+    ben.wait_for_text("Nothing was approved");
+
     // The confirmation comes from another account.
     let other_account = json!({"authorization_code": {"sub": "bens-other-account"}});
     world.idp.set(&json!({"tamper": other_account}));
@@ -327,8 +341,7 @@ fn plugin_says_that_a_login_was_canceled() {
     let url = format!("https://{}", login.wait_for("\n").trim());
 
     let tab = Tab::start(&world.dir, &url);
-    tab.run("document.forms[0].action = location.pathname + '/abort'");
-    tab.press("sign in");
+    cancel_login(&tab);
 
     let text = tab.wait_for_text("The login was canceled");
     assert!(!text.contains("denied by the user"), "{text}");

@@ -14,6 +14,7 @@ use crate::timestamp::Timestamp;
 use crate::token::binding::Binding;
 use crate::token::csr::VerifiedCsr;
 use crate::token::id_token::{self, Claims, KeySets, TokenUse, UnverifiedToken};
+use crate::token::ids::subject_id;
 
 #[derive(Debug)]
 pub struct BrowserLogin<'a> {
@@ -46,6 +47,16 @@ impl BrowserAuth {
         audit.add_token(&token, SubjectKind::User);
         audit.bound = Some(false);
         Ok(token)
+    }
+
+    /// The username of a verified token, for the page that says why its login was refused.
+    pub fn username(&self, token: &Claims) -> Option<String> {
+        let subject_id = subject_id(token.issuer(), token.subject());
+        let identity = self
+            .authenticator
+            .mapping
+            .identity(token.all(), &subject_id, &[]);
+        Some(identity.ok()?.username().to_owned())
     }
 
     /// Approves or refuses the browser's certificate. `ca_validity` is the validity of the CA

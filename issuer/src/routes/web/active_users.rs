@@ -172,11 +172,8 @@ async fn render_page(browser: &BrowserRequest) -> Result<Response, EarlyResponse
             (failure.status, vec![sentence(&explain(&failure))], None)
         }
         Err(failure) if failure.status == StatusCode::FORBIDDEN => {
-            return Err(access_denied(
-                failure.status,
-                explain(&failure),
-                path::PEOPLE,
-            ));
+            let page = access_denied(failure.status, explain(&failure), path::PEOPLE);
+            return Err(page.with_viewer(browser, path::PEOPLE));
         }
         Err(failure) => return Err(unavailable(failure.status, explain(&failure), path::PEOPLE)),
     };

@@ -69,13 +69,15 @@ pub(super) async fn show(
     page.map_err(|refusal| {
         let is_unknown = matches!(refusal, Refusal::Sudo(Error::NotFound));
         let (status, message) = audit_refusal(&browser, &audit_context, refusal);
-        if is_unknown {
-            return EarlyResponse::new(status, "Role request not found", message);
-        }
-        if status.is_server_error() {
-            return unavailable(status, message, &request_path(&id));
-        }
-        access_denied(status, message, &request_path(&id))
+        let path = request_path(&id);
+        let page = if is_unknown {
+            EarlyResponse::new(status, "Role request not found", message)
+        } else if status.is_server_error() {
+            unavailable(status, message, &path)
+        } else {
+            access_denied(status, message, &path)
+        };
+        page.with_viewer(&browser, &path)
     })
 }
 
@@ -238,7 +240,7 @@ fn refuse(
     if status.is_server_error() {
         return unavailable(status, message, &request_path(id));
     }
-    unchanged(status, &message, id)
+    unchanged(status, &message, id).with_viewer(browser, &request_path(id))
 }
 
 /// Records a refusal, and returns its status and its message for a browser.
@@ -267,14 +269,31 @@ fn login_expired(id: &str) -> EarlyResponse {
     unchanged(StatusCode::FORBIDDEN, message, id)
 }
 
+/// The page for a confirming login that the identity provider has ended with this error.
+pub(super) fn not_confirmed(id: &str, error: &str) -> EarlyResponse {
+    let message = format!(
+        "the login that confirms your approval was canceled or refused. The identity provider \
+         said: {error}"
+    );
+    let links = [link_to_request(id)];
+    EarlyResponse::with_links(
+        StatusCode::FORBIDDEN,
+        "Nothing was approved",
+        message,
+        links,
+    )
+}
+
 fn unchanged(status: StatusCode, message: &str, id: &str) -> EarlyResponse {
-    let path = request_path(id);
-    let login = link_to_login(&path);
-    let back = Link {
+    let links = [link_to_request(id), link_to_login(&request_path(id))];
+    EarlyResponse::with_links(status, "No changes were made", message, links)
+}
+
+fn link_to_request(id: &str) -> Link {
+    Link {
         label: "Return to the request",
-        url: path,
-    };
-    EarlyResponse::with_links(status, "No changes were made", message, [back, login])
+        url: request_path(id),
+    }
 }
 
 fn redirect_to_request(id: &str) -> Response {

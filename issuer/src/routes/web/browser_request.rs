@@ -16,7 +16,7 @@ use gatepass_enforcement::gateway::{CredentialSource, Gateway, Rejection};
 use url::form_urlencoded;
 
 use crate::app::App;
-use crate::routes::page::{Link, Notice};
+use crate::routes::page::{Link, Notice, Viewer};
 use crate::routes::problem::Problem;
 use crate::routes::request_context::RequestContext;
 
@@ -145,8 +145,33 @@ impl EarlyResponse {
             title,
             message: message.to_string(),
             links: links.into_iter().collect(),
+            viewer: None,
         };
         Self(Box::new((status, Extension(notice)).into_response()))
+    }
+
+    /// Adds the name in the browser's cookie and a *Log out* button, which returns to `path`.
+    pub(super) fn with_viewer(self, browser: &BrowserRequest, path: &str) -> Self {
+        let credential = browser.last_credential();
+        let username = credential.map(|it| it.identity().username.clone());
+        self.with_username(username, browser, path)
+    }
+
+    /// Like `with_viewer`, for a user who has no cookie yet.
+    pub(super) fn with_username(
+        mut self,
+        username: Option<String>,
+        browser: &BrowserRequest,
+        path: &str,
+    ) -> Self {
+        if let Some(notice) = self.0.extensions_mut().get_mut::<Notice>() {
+            notice.viewer = username.map(|username| Viewer {
+                cluster: browser.cluster().name.clone(),
+                username,
+                path: path.into(),
+            });
+        }
+        self
     }
 
     pub(super) fn is_outage(&self) -> bool {

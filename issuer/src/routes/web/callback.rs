@@ -73,13 +73,14 @@ async fn redeem_code(
             browser.field("error"),
             browser.field("error_description")
         );
-        return Err(login_failed(
-            format!(
-                "the identity provider refused the login: {}",
-                sanitize(&single_line(&detail), 300)
+        let detail = sanitize(&single_line(&detail), 300).into_owned();
+        return Err(match &goal {
+            LoginGoal::Approval(id) => approval::not_confirmed(id, &detail),
+            LoginGoal::Page(_) => login_failed(
+                format!("the identity provider refused the login: {detail}"),
+                &next_path,
             ),
-            &next_path,
-        ));
+        });
     }
 
     let token = browser
@@ -105,8 +106,11 @@ async fn redeem_code(
         return approval::confirm(browser, &id, token, audit_context).await;
     }
 
+    let username = auth.username(&token);
     let gateway_token = issue_gateway_token(browser, auth, token, &nonce, &audit_context).await;
-    let gateway_token = gateway_token.map_err(|refusal| refuse(refusal, &audit_context))?;
+    let gateway_token = gateway_token.map_err(|refusal| {
+        refuse(refusal, &audit_context).with_username(username, browser, &next_path)
+    })?;
     let mut response = Redirect::to(&with_next("/v1/welcome", &next_path)).into_response();
     cookie::set_token(response.headers_mut(), &gateway_token);
     Ok(response)

@@ -76,7 +76,9 @@ impl BrowserRequest {
                     None,
                 )?)))
             }
-            Err(refusal) => Err(rejection_page(&refusal, current_path)),
+            Err(refusal) => {
+                Err(rejection_page(&refusal, current_path).with_viewer(self, current_path))
+            }
         }
     }
 

@@ -2,7 +2,7 @@
 //! of that page.
 
 use super::*;
-use crate::routes::page::{Link, Notice};
+use crate::routes::page::{Link, Notice, Viewer};
 
 const MARKUP: &str = "'\"><i>&";
 const ESCAPED: &str = "&#39;&#34;&#62;&#60;i&#62;&#38;";
@@ -66,11 +66,17 @@ async fn notice_page_escapes_every_field() {
             label: "label'\"><i>&",
             url: format!("/url{MARKUP}"),
         }],
+        viewer: Some(Viewer {
+            cluster: format!("prod{MARKUP}"),
+            username: format!("alice{MARKUP}"),
+            path: format!("/path{MARKUP}"),
+        }),
     };
 
     let response = notice.page(Some(&format!("id{MARKUP}")));
     let page = read_html(response).await;
 
     assert_escaped(&page, &["<h1>Title", "Message", "label", "/url", "id"]);
+    assert_escaped(&page, &["prod", "alice", "/path"]);
     assert_title(&page, "Title");
 }
