@@ -34,7 +34,7 @@ use axum::{Extension, Router};
 use futures_util::FutureExt as _;
 use futures_util::future::Either;
 use gatepass_api::{Code, path};
-use gatepass_enforcement::gateway::Gateway;
+use gatepass_enforcement::gateway::{CredentialSource, Gateway};
 pub use health::{Health, health_router};
 use problem::Problem;
 pub(crate) use replicas::unreachable_replicas;
@@ -90,13 +90,20 @@ pub fn router(app: Arc<App>, gateway: Option<Arc<Gateway>>) -> Router {
 
     let main_runtime = Handle::current();
     Router::new().fallback_service(service_fn(move |request: Request| {
-        let response = if Gateway::is_for_api_server(&request) {
+        let response = if Gateway::is_for_api_server(&request) && !is_stray_browser(&request) {
             Either::Left(Arc::clone(&gateway).handle(request))
         } else {
             Either::Right(respond_on(&main_runtime, issuer_routes.clone(), request))
         };
         response.map(Ok)
     }))
+}
+
+/// Whether a user has opened an address in a browser without a credential, as after mistyping that of
+/// a page. The gateway would refuse the request with JSON.
+fn is_stray_browser(request: &Request) -> bool {
+    problem::is_for_page(request)
+        && !CredentialSource::has_credential(request.headers(), request.extensions())
 }
 
 /// Handles a request on another runtime. Dropping the future cancels the request.

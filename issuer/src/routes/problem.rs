@@ -112,6 +112,12 @@ impl IntoResponse for Problem {
     }
 }
 
+/// Whether a browser will show the response as a page.
+pub(super) fn is_for_page(request: &Request) -> bool {
+    let destination = request.headers().get("sec-fetch-dest");
+    destination.is_some_and(|destination| destination == "document")
+}
+
 /// Assigns each request an ID, renders problem documents and notice pages, and sets the headers
 /// common to all responses.
 pub(super) async fn finish_response(
@@ -128,8 +134,7 @@ pub(super) async fn finish_response(
 
     let method = request.method().clone();
     let path = request.uri().path().to_owned();
-    let destination = request.headers().get("sec-fetch-dest");
-    let is_for_page = destination.is_some_and(|destination| destination == "document");
+    let is_for_page = is_for_page(&request);
     let mut response = next.run(request).await;
     tracing::debug!(
         request_id = id, %method, path = %sanitize(&path, 128), status = response.status().as_u16(), "request completed"

@@ -282,7 +282,7 @@ fn auditor_logs_in_again_for_a_new_group_sees_no_buttons_and_logs_out() {
     audrey.press("Log out").wait_for_text("Logged out");
     assert_contains(&revocation_names(&world), "logout-");
 
-    for path in ["/v1/people/", "/v1/approve/"] {
+    for path in ["/v1/people/", "/v1/approve/", "/people"] {
         audrey.open(&format!("{}{path}", world.issuer.url));
         audrey.wait_for_text("Page not found");
     }
@@ -332,6 +332,26 @@ fn approver_learns_what_became_of_a_decision() {
 
 #[test]
 #[ignore = "node: needs Chromium"]
+fn approver_learns_that_a_logout_withdraws_an_approval() {
+    let mut world = start("withdrawal");
+    world
+        .issuer
+        .edit(|config| config["sudo"][0]["approval"]["count"] = 2.into());
+    world.issuer.restart();
+    let alice = world.machine_via_gateway("alice");
+    let mut requester = start_gatepass(&alice, "sudo --reason INC-42 -- true");
+    requester.wait_for("or this link:");
+    requester.wait_for(&world.issuer.url);
+    let link = format!("{}{}", world.issuer.url, requester.wait_for("\n").trim());
+    let ben = log_in(&world, "ben", "ben", "oncall");
+
+    ben.open(&link).press("Approve").log_in("ben");
+
+    ben.wait_for_text("If you log out before it is granted");
+}
+
+#[test]
+#[ignore = "node: needs Chromium"]
 fn plugin_says_that_a_login_was_canceled() {
     let world = start("canceled");
     let alice = world.machine_via_gateway("alice");
@@ -345,4 +365,5 @@ fn plugin_says_that_a_login_was_canceled() {
 
     let text = tab.wait_for_text("The login was canceled");
     assert!(!text.contains("denied by the user"), "{text}");
+    assert_contains(&text, "kubectl gatepass login");
 }

@@ -232,6 +232,7 @@ async fn approver_can_approve_again_after_a_logout() {
         page.contains("You have approved") && !page.contains("Approve</button>"),
         "{page}"
     );
+    assert!(page.contains("If you log out before"), "{page}");
 
     let session = issuer.api_server.state().objects[&id]["spec"]["approvals"][0]["session"].clone();
     issuer
@@ -295,6 +296,19 @@ async fn revoked_user_learns_who_can_help() {
     ] {
         assert!(page.contains(expected), "{page}");
     }
+}
+
+#[tokio::test]
+async fn mistyped_address_gets_a_page_unless_the_request_has_a_credential() {
+    let issuer = issuer();
+    let mut browser = Browser::new(&issuer);
+    assert!(browser.open("/people").await.contains("Page not found"));
+
+    // `kubectl proxy` adds the user's credential to a browser's request.
+    let request = Request::get("/api")
+        .header("sec-fetch-dest", "document")
+        .header("authorization", "Bearer expired");
+    assert_eq!(browser.submit(request, Body::empty()).await.status(), 401);
 }
 
 #[tokio::test]

@@ -31,11 +31,11 @@ pub(super) fn refused(code: &str) -> String {
     not_logged_in(match code {
         "access_denied" => {
             "The login was canceled, or your account may not use this application. To try again, \
-             repeat your command."
+             run `kubectl gatepass login` in a terminal."
         }
         "login_required" | "interaction_required" | "account_selection_required" => {
-            "The identity provider needs you to sign in first. Sign in there, and then repeat your \
-             command."
+            "The identity provider needs you to sign in first. Sign in there, and then run \
+             `kubectl gatepass login` in a terminal."
         }
         "consent_required" => {
             "The identity provider needs consent for this application. Ask your platform team to \
@@ -45,7 +45,8 @@ pub(super) fn refused(code: &str) -> String {
             "The identity provider has a problem. Try again later."
         }
         "invalid_grant" => {
-            "The login has expired or was already used. To try again, repeat your command."
+            "The login has expired or was already used. To try again, run `kubectl gatepass \
+             login` in a terminal."
         }
         "invalid_scope" => {
             "The identity provider refused the scopes that this cluster requires. Tell your \
