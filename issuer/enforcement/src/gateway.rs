@@ -390,6 +390,9 @@ impl Gateway {
             cluster.authorize(credential, &self.services.revocations, now)
         });
 
+        self.registry.recheck_renewals(|renewal| {
+            renewal.check_still_sustains(&self.services.revocations, now)
+        });
         self.registry.close_unrenewed(&cluster, now);
         self.registry.close_misrecorded(recording.as_deref());
     }

@@ -5,11 +5,14 @@
 use std::sync::Arc;
 
 use axum::extract::{Request, State};
+use axum::http::{HeaderMap, HeaderValue};
 use axum::{Extension, Json};
 use gatepass_api::Code;
-use gatepass_api::gateway::renewal::{RenewalRequest, RenewalResponse};
+use gatepass_api::gateway::renewal::{
+    INTERMEDIATE_SESSIONS_HEADER, RenewalRequest, RenewalResponse,
+};
 use gatepass_api::revocation::is_session_id;
-use gatepass_core::flows::credential::{AccessDenied, CredentialError};
+use gatepass_core::flows::credential::{AccessDenied, CredentialError, is_handover_revoked};
 use gatepass_enforcement::gateway::Gateway;
 
 use super::problem::Problem;
@@ -19,6 +22,8 @@ use crate::peers::{self, REPLICA_ID, Responses};
 
 /// Applies a renewal only to the replica that receives it.
 pub(super) const LOCAL_PATH: &str = "/v1/renewals/here";
+/// Twice as many as the plugin remembers.
+const MAX_INTERMEDIATE_SESSIONS: usize = 64;
 const MEDIA_TYPE: &str = "application/json";
 
 /// `POST /v1/renewals`.
@@ -30,6 +35,7 @@ pub(super) async fn renew_everywhere(
     let context = RequestContext::read(&app, request, MEDIA_TYPE).await?;
     let Applied {
         request,
+        intermediate_sessions,
         mut response,
         overdue,
     } = apply(&app, &gateway, &context)?;
@@ -37,7 +43,14 @@ pub(super) async fn renew_everywhere(
 
     // Forward the request without any padding that the client has added.
     drop(context);
-    let forwarded = peers::post(LOCAL_PATH, &request);
+    let mut forwarded = peers::post(LOCAL_PATH, &request);
+    if !intermediate_sessions.is_empty() {
+        let list = HeaderValue::try_from(intermediate_sessions.join(","));
+        let list = list.expect("session IDs are ASCII");
+        forwarded
+            .headers_mut()
+            .insert(INTERMEDIATE_SESSIONS_HEADER, list);
+    }
     let calls = config.peers.call_all(&config.cluster.replicas, &forwarded);
     let Responses::<usize> { others, missing } = calls.await;
     if !missing.is_empty() && app.may_log("missed renewal") {
@@ -76,6 +89,7 @@ pub(super) async fn renew_locally(
 
 struct Applied {
     request: RenewalRequest,
+    intermediate_sessions: Vec<String>,
     response: RenewalResponse,
     /// Present if the token expired more than a grace period ago.
     overdue: Option<CredentialError>,
@@ -90,6 +104,7 @@ fn apply(app: &App, gateway: &Gateway, context: &RequestContext) -> Result<Appli
 
     let grace = cluster.lifetimes.grace;
     let request = parse(&context.body)?;
+    let intermediate_sessions = parse_intermediate_sessions(&context.head.headers)?;
 
     let now = (app.clock)();
     let renewal = cluster.authenticate_renewal(request.token.expose(), &app.revocations, now);
@@ -100,10 +115,13 @@ fn apply(app: &App, gateway: &Gateway, context: &RequestContext) -> Result<Appli
     })?;
 
     let mut response = RenewalResponse::default();
-    response.open_requests = gateway.renew(&renewal, request.earlier_session.as_deref());
+    if !is_handover_revoked(&intermediate_sessions, &app.revocations, now) {
+        response.open_requests = gateway.renew(&renewal, request.earlier_session.as_deref());
+    }
     response.grace_seconds = grace.as_secs().try_into().unwrap_or(u32::MAX);
     Ok(Applied {
         request,
+        intermediate_sessions,
         response,
         overdue: renewal.check_expiry(now - grace).err(),
     })
@@ -124,4 +142,20 @@ fn parse(body: &[u8]) -> Result<RenewalRequest, Problem> {
         return Err(Problem::new(Code::MalformedRequest, detail));
     }
     Ok(request)
+}
+
+/// A proxy may split a list into several headers, or add spaces to it.
+fn parse_intermediate_sessions(headers: &HeaderMap) -> Result<Vec<String>, Problem> {
+    let lists = headers.get_all(INTERMEDIATE_SESSIONS_HEADER).into_iter();
+    let ids = lists.flat_map(|list| list.to_str().unwrap_or_default().split(','));
+    let ids = ids.take(MAX_INTERMEDIATE_SESSIONS + 1);
+    let ids = Vec::from_iter(ids.map(|id| id.trim().to_owned()));
+
+    if ids.len() > MAX_INTERMEDIATE_SESSIONS || !ids.iter().all(|id| is_session_id(id)) {
+        let detail = format!(
+            "`{INTERMEDIATE_SESSIONS_HEADER}` must list 1 to {MAX_INTERMEDIATE_SESSIONS} session IDs"
+        );
+        return Err(Problem::new(Code::MalformedRequest, detail));
+    }
+    Ok(ids)
 }

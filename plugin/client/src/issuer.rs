@@ -342,9 +342,14 @@ impl<'a> IssuerClient<'a> {
     pub(crate) async fn present_renewal(
         &self,
         request: &RenewalRequest,
+        intermediate_sessions: &[String],
     ) -> Result<RenewalResponse, IssuerError> {
         let body = serde_json::to_vec(request).expect("a request is plain JSON");
-        let post = || post_json(renewal::PATH);
+        let post = || match intermediate_sessions {
+            [] => post_json(renewal::PATH),
+            ids => post_json(renewal::PATH)
+                .header(renewal::INTERMEDIATE_SESSIONS_HEADER, ids.join(",")),
+        };
         self.parse_body(&self.send_with_fallback(post, &body, 200).await?)
     }
 

@@ -1,5 +1,7 @@
 //! A session: one login of one account at one identity provider on this machine.
 
+mod id;
+
 use std::ops::Not;
 
 use data_encoding::BASE64;
@@ -258,6 +260,25 @@ impl Session {
         self.replaced
             .iter()
             .any(|earlier| earlier.is_handed_over && earlier.session.fingerprint() == login)
+    }
+
+    /// The sessions that had the streams of the login with this fingerprint before this one did.
+    pub(crate) fn intermediates_after(&self, login: &str) -> impl Iterator<Item = &Self> {
+        let handed_over = self.replaced.iter().filter(|it| it.is_handed_over);
+        let sessions = handed_over.map(|it| &it.session);
+        sessions
+            .skip_while(move |it| it.fingerprint() != login)
+            .skip(1)
+    }
+
+    /// The session's ID at a cluster. `provider` is the OIDC issuer URL.
+    pub(crate) fn id_at(&self, cluster_id: &str, provider: &str) -> Result<String, KeyError> {
+        Ok(id::session_id(
+            cluster_id,
+            provider,
+            &self.subject,
+            &self.nonce()?,
+        ))
     }
 
     /// Parses a stored session. Returns `None` if this version cannot use it or it is too old.

@@ -8,6 +8,7 @@ use std::time::Duration;
 use harness::client::machine::{Machine, groups, kubeconfig};
 use harness::idp::Keycloak;
 use harness::issuer::{Issuer, IssuerSetup, client_config};
+use harness::operator::Operator;
 use harness::system::clock::{Clock, unix_time};
 use harness::system::process::{until, within};
 use harness::system::terminal::Terminal;
@@ -279,6 +280,33 @@ fn second_login_takes_over_the_streams() {
         renewal_status(&hana),
         json!({"pid": process, "openRequests": 1})
     );
+}
+
+#[test]
+fn login_after_a_revocation_sustains_nothing_that_the_revoked_session_took_over() {
+    let world = World::behind_gateway(&DIRS, "revoked-successor");
+    // One replica has the watch, and the other one forwards the renewals to it.
+    let issuer = &world.issuer;
+    let replicas = [issuer.replica("second")];
+    issuer.connect_replicas(&replicas);
+    issuer.forward_only_to(issuer.direct_port());
+    let (rita, clock) = user_with_clock(&world, "rita");
+    let _watch = rita.start_kubectl(&WATCH);
+    wait_for_streams(issuer, 1);
+    issuer.forward_only_to(replicas[0].port);
+
+    rita.gatepass(&["login", &issuer.url]).expect_ok();
+    let status = rita.gatepass(&["status", "-o", "json"]).json();
+    let session = &status[0]["credential"]["session"];
+    rita.gatepass(&["login", &issuer.url]).expect_ok();
+    let session = session.as_str().expect("a session ID");
+    let revoke = ["revoke", "--session", session];
+    Operator::new(&world).run(&revoke).expect_ok();
+    clock.set(DUE);
+
+    until("the process has nothing to keep open", || {
+        renewal_status(&rita)["openRequests"] == 0
+    });
 }
 
 #[test]

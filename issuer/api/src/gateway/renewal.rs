@@ -12,6 +12,11 @@ use crate::Token;
 /// `POST`: takes a [`RenewalRequest`] and returns a [`RenewalResponse`].
 pub const PATH: &str = "/v1/renewals";
 
+/// A request header with the comma-separated IDs of the sessions between
+/// [`RenewalRequest::earlier_session`] and the token's own. If one of them is revoked, the renewal
+/// keeps nothing open. It is no member of the body, because a replica refuses unknown members.
+pub const INTERMEDIATE_SESSIONS_HEADER: &str = "gatepass-intermediate-sessions";
+
 /// Body of `POST /v1/renewals`.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]

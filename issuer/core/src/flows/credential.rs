@@ -27,6 +27,7 @@ pub use certificate::{CredentialIds, ISSUANCE_CONTEXT_OID, PLACEHOLDER_NAME, UID
 use data_encoding::BASE64URL_NOPAD;
 use gatepass_api::gateway::BEARER_TOKEN_PREFIX;
 use gatepass_api::{Delegation, Marker};
+pub use renewal::is_handover_revoked;
 use serde::{Deserialize, Serialize};
 pub use signing_keys::SigningKeys;
 

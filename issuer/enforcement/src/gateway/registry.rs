@@ -93,6 +93,8 @@ struct State {
     stage: Stage,
     /// Notifies the request's handler, in [`Stage::AwaitingResponse`].
     denial_sender: Option<oneshot::Sender<AccessDenied>>,
+    /// The renewal that keeps this request open for the longest time.
+    sustained_by: Option<Arc<GatewayCredential>>,
 }
 
 /// Receives the denial of a request to which the API server has not yet responded. It fails once
@@ -175,6 +177,7 @@ impl Registry {
             state: Mutex::new(State {
                 stage: Stage::AwaitingResponse,
                 denial_sender: Some(sender),
+                sustained_by: None,
             }),
             closed: OnceLock::new(),
             closing: Notify::new(),
@@ -193,13 +196,14 @@ impl Registry {
         earlier_session: Option<&str>,
     ) -> usize {
         let user = self.user(renewal);
+        let shared = Arc::new(renewal.clone());
         let mut count = 0;
         for group in lock(&user.groups).iter_mut() {
             if let Some(until) = group.credential.renewed_until(renewal, earlier_session) {
                 count += group.requests.len();
                 group.record_renewal(renewal);
                 for request in &group.requests {
-                    request.renew_until(until);
+                    request.sustain(&shared, until);
                 }
             } else if group.credential.has_lost_permissions(renewal) {
                 group.close(&AccessDenied::LostPermissions);
@@ -222,6 +226,33 @@ impl Registry {
 
                 if let Err(denied) = cluster.check_rule_changes(group.latest(), now) {
                     group.close(&denied);
+                }
+            }
+        }
+    }
+
+    /// Closes the requests whose latest renewal `check` denies.
+    pub(super) fn recheck_renewals(
+        &self,
+        check: impl Fn(&GatewayCredential) -> Result<(), AccessDenied>,
+    ) {
+        for user in self.active_users() {
+            // Many requests share a renewal, and checking a user with many groups is slow.
+            let mut last_allowed = None;
+            for request in lock(&user.groups).iter().flat_map(|group| &group.requests) {
+                let Some(renewal) = lock(&request.state).sustained_by.clone() else {
+                    continue;
+                };
+                if last_allowed
+                    .as_ref()
+                    .is_some_and(|it| Arc::ptr_eq(it, &renewal))
+                {
+                    continue;
+                }
+
+                match check(&renewal) {
+                    Ok(()) => last_allowed = Some(renewal),
+                    Err(denied) => request.close(CloseReason::Denied(denied)),
                 }
             }
         }
@@ -400,6 +431,16 @@ impl Counter {
 impl Registration {
     fn renewed_until(&self) -> Timestamp {
         Timestamp::from_unix(self.renewed_until.load(Ordering::Relaxed))
+    }
+
+    /// Applies a renewal that expires at `until`. An older token sustains nothing, so its revocation
+    /// must not close the request.
+    fn sustain(&self, renewal: &Arc<GatewayCredential>, until: Timestamp) {
+        let own_expiry = self.credential.login().map(|login| login.not_after);
+        if Some(until) >= own_expiry && until >= self.renewed_until() {
+            lock(&self.state).sustained_by = Some(Arc::clone(renewal));
+        }
+        self.renew_until(until);
     }
 
     /// Makes the grace period start no earlier than `time`.

@@ -95,8 +95,17 @@ impl LiveSessions {
     }
 }
 
-/// Returns the fingerprint of the current login, if that is `login` or has taken over its streams.
-pub async fn successor_of(ctx: &TrustedContext<'_>, login: &str) -> Result<String, Error> {
+/// The login that keeps another one's streams open.
+pub struct Successor {
+    /// Its fingerprint.
+    pub login: String,
+    /// The IDs of the sessions that had the streams in between. The issuer checks that none of them
+    /// is revoked.
+    pub intermediate_sessions: Vec<String>,
+}
+
+/// Returns the current login, if that is `login` or has taken over its streams.
+pub async fn successor_of(ctx: &TrustedContext<'_>, login: &str) -> Result<Successor, Error> {
     let current = read_session(ctx)?;
     let is_successor = current.fingerprint() == login
         || current.has_taken_over(login)
@@ -104,7 +113,14 @@ pub async fn successor_of(ctx: &TrustedContext<'_>, login: &str) -> Result<Strin
     if !is_successor {
         return Err(Error::SessionEnded("a newer login has replaced it".into()));
     }
-    Ok(current.fingerprint())
+
+    let provider = &ctx.pins.identity_provider.issuer;
+    let intermediates = current.intermediates_after(login);
+    let ids = intermediates.map(|session| session.id_at(&ctx.pins.cluster_id, provider));
+    Ok(Successor {
+        login: current.fingerprint(),
+        intermediate_sessions: ids.collect::<Result<_, _>>()?,
+    })
 }
 
 /// A login that could not reach the desktop's keyring has left the earlier session there, without

@@ -6,6 +6,7 @@ use std::cell::RefCell;
 use gatepass_client::auth::context::{AuthContext, MAX_REFRESH_TIMEOUT, TrustedContext};
 use gatepass_client::auth::credential::{Credential, Origin};
 use gatepass_client::auth::credential_renewal::renew;
+use gatepass_client::auth::handover::Successor;
 use gatepass_client::auth::renewal_process::Job;
 use gatepass_client::auth::streams::{Attempt, Lease};
 use gatepass_client::auth::{cache, handover};
@@ -18,8 +19,8 @@ pub(super) struct Tokens<'a> {
     context: &'a TrustedContext<'a>,
     job: &'a Job,
     load_settings: &'a dyn Fn() -> Result<Settings, SettingsError>,
-    /// The fingerprint of the newest login that may keep the job's streams open.
-    login: RefCell<String>,
+    /// The newest login that may keep the job's streams open.
+    successor: RefCell<Successor>,
     /// The newest credential of such a login. It outlasts a locked keyring, and a login that
     /// deletes the stored credential.
     newest: RefCell<Option<Credential>>,
@@ -38,7 +39,10 @@ impl<'a> Tokens<'a> {
             context,
             job,
             load_settings,
-            login: RefCell::new(job.login.clone()),
+            successor: RefCell::new(Successor {
+                login: job.login.clone(),
+                intermediate_sessions: Vec::new(),
+            }),
             newest: RefCell::default(),
             renewing: Mutex::default(),
         };
@@ -67,7 +71,8 @@ impl<'a> Tokens<'a> {
         let is_later_session = newest.session != self.job.session;
         let lease = Lease::from_credential(newest, self.context.clock.now())?
             .with_route(self.context.route.cloned())
-            .with_earlier_session(is_later_session.then(|| self.job.session.clone()));
+            .with_earlier_session(is_later_session.then(|| self.job.session.clone()))
+            .with_intermediate_sessions(self.successor.borrow().intermediate_sessions.clone());
         Some(lease)
     }
 
@@ -104,7 +109,7 @@ impl<'a> Tokens<'a> {
         // A login deletes or replaces the stored credential.
         if !self.read_store() {
             let successor = handover::successor_of(context, &self.job.login).await?;
-            self.login.replace(successor);
+            self.successor.replace(successor);
         }
 
         let credential = match cache::load(context).fresh() {
@@ -123,7 +128,7 @@ impl<'a> Tokens<'a> {
 
     /// Returns whether the credential may keep the job's streams open.
     fn offer(&self, credential: Credential) -> bool {
-        if credential.origin() != Origin::Login(&self.login.borrow()) {
+        if credential.origin() != Origin::Login(&self.successor.borrow().login) {
             return false;
         }
 

@@ -3,7 +3,8 @@
 //! provider has disabled are closed.
 //!
 //! A renewal moves only this deadline. [`Cluster::authorize`] still applies to the credential that
-//! opened the request, also after a later login has taken over the renewals.
+//! opened the request, also after a later login has taken over the renewals. The credential
+//! that last sustained the request [must not be revoked](GatewayCredential::check_still_sustains).
 
 use std::time::Duration;
 
@@ -29,6 +30,17 @@ impl Cluster {
             Err(error) => Err(error.into()),
         }
     }
+}
+
+/// Whether a handover through these sessions sustains nothing. A session that was revoked before it
+/// presented a token would otherwise pass its streams on to the next login.
+pub fn is_handover_revoked(
+    intermediate_sessions: &[String],
+    revocations: &RevocationCache,
+    now: Timestamp,
+) -> bool {
+    let mut sessions = intermediate_sessions.iter();
+    revocations.inspect(|view| sessions.any(|session| view.denies_session(session, now)))
 }
 
 impl GatewayCredential {
@@ -62,6 +74,16 @@ impl GatewayCredential {
         }
 
         Some(new.not_after)
+    }
+
+    /// Decides whether the requests that this renewal was the last to sustain may stay open. Only a
+    /// revocation counts, because the credential that opened them is authorized in full.
+    pub fn check_still_sustains(
+        &self,
+        revocations: &RevocationCache,
+        now: Timestamp,
+    ) -> Result<(), AccessDenied> {
+        revocations.inspect(|view| self.check_revocations(view, now))
     }
 
     /// Decides whether a request may stay open. `renewed_until` is the latest result of

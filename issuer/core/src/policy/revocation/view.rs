@@ -405,6 +405,12 @@ impl RevocationView {
             .map(|rule| denial(Kind::CredentialId, rule))
     }
 
+    /// Whether a revocation names this session itself.
+    pub fn denies_session(&self, session: &str, now: Timestamp) -> bool {
+        let mut rules = self.rules_for(Kind::Session, session);
+        rules.any(|rule| rule.logins_at(now).is_some())
+    }
+
     /// The denial for this principal's credential, if any. This does not check the credential ID,
     /// so also call [`RevocationView::denies_credential`].
     pub fn denies(&self, principal: &Principal<'_>, now: Timestamp) -> Option<Denial> {

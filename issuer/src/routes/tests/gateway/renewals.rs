@@ -1,6 +1,7 @@
 //! `gateway.streams.requireRenewal`. Alice opens a watch with a token that expires after 600 s, and
 //! the grace period is 30 s.
 
+use gatepass_api::gateway::renewal::INTERMEDIATE_SESSIONS_HEADER;
 use gatepass_api::revocation::RevocationSpec;
 use gatepass_core::flows::credential::AccessDenied;
 use gatepass_core::policy::revocation::ValidRevocation;
@@ -94,9 +95,17 @@ impl Watch {
     fn log_in_again(&mut self) -> String {
         self.login = ExchangeRequest::new();
 
+        self.ids_of(&self.fixture.gateway_token).0
+    }
+
+    /// The session ID and the credential ID of a token.
+    fn ids_of(&self, token: &str) -> (String, String) {
         let cluster = &self.fixture.issuer.app.config.load().cluster;
-        let opened = cluster.authenticate_token(&self.fixture.gateway_token);
-        opened.unwrap().session_id().to_owned()
+        let credential = cluster.authenticate_token(token).unwrap();
+        (
+            credential.session_id().into(),
+            credential.credential_id().into(),
+        )
     }
 
     async fn present(&self, path: &str, token: &str) -> (u16, Value) {
@@ -109,7 +118,16 @@ impl Watch {
     }
 
     async fn post(&self, path: &str, body: &Value) -> (u16, Value) {
-        let request = Request::post(path).header("content-type", "application/json");
+        self.send(Request::post(path), body).await
+    }
+
+    async fn post_through(&self, path: &str, body: &Value, sessions: &str) -> (u16, Value) {
+        let request = Request::post(path).header(INTERMEDIATE_SESSIONS_HEADER, sessions);
+        self.send(request, body).await
+    }
+
+    async fn send(&self, request: axum::http::request::Builder, body: &Value) -> (u16, Value) {
+        let request = request.header("content-type", "application/json");
         let body = Body::from(body.to_string());
         read_json(
             self.fixture
@@ -275,6 +293,75 @@ async fn handover_does_not_outlast_revocation_of_earlier_session() {
     assert_eq!(watch.present_for(PATHS[0], &token, &earlier).await.0, 200);
 
     assert!(!watch.is_open_at(500));
+}
+
+#[tokio::test]
+async fn revoking_the_credential_that_took_a_request_over_closes_it() {
+    for by_session in [true, false] {
+        let mut watch = Watch::open().await;
+        let earlier = watch.log_in_again();
+        let token = watch.token_at(500).await;
+        watch.present_for(PATHS[0], &token, &earlier).await;
+        assert!(watch.is_open_at(500));
+
+        let (session, credential) = watch.ids_of(&token);
+        watch.revoke(match by_session {
+            true => json!({"session": session}),
+            false => json!({"credentialId": credential}),
+        });
+
+        assert!(!watch.is_open_at(500));
+    }
+}
+
+#[tokio::test]
+async fn revoking_a_token_that_sustains_nothing_closes_nothing() {
+    // The first token is older than the watch's own, and the second older than another renewal.
+    for (older, newer) in [(-20, None), (100, Some(200))] {
+        let mut watch = Watch::open().await;
+        let older = watch.token_at(older).await;
+        if let Some(seconds) = newer {
+            let newer = watch.token_at(seconds).await;
+            assert_eq!(watch.present(PATHS[0], &newer).await.0, 200);
+        }
+        assert_eq!(watch.present(PATHS[0], &older).await.0, 200);
+
+        watch.revoke(json!({"credentialId": watch.ids_of(&older).1}));
+
+        assert!(watch.is_open_at(300));
+    }
+}
+
+#[tokio::test]
+async fn handover_through_a_revoked_session_sustains_nothing() {
+    let [other, revoked] = ["a", "b"].map(|it| format!("{0}-{0}", it.repeat(26)));
+
+    for path in PATHS {
+        for (sessions, stays_open) in [(&other, true), (&format!("{other}, {revoked}"), false)] {
+            let mut watch = Watch::open().await;
+            let earlier = watch.log_in_again();
+            let body = json!({"token": watch.token_at(500).await, "earlierSession": earlier});
+            watch.revoke(json!({"session": revoked}));
+
+            assert_eq!(watch.post_through(path, &body, sessions).await.0, 200);
+
+            assert_eq!(watch.is_open_at(630), stays_open, "{sessions}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn intermediate_sessions_must_be_a_short_list_of_ids() {
+    let watch = Watch::open().await;
+    let body = json!({"token": watch.fixture.gateway_token});
+    let list = |count| vec![watch.ids_of(&watch.fixture.gateway_token).0; count].join(",");
+
+    for (sessions, status) in [(list(64), 200), (list(65), 400), ("alice".into(), 400)] {
+        assert_eq!(
+            watch.post_through(PATHS[0], &body, &sessions).await.0,
+            status
+        );
+    }
 }
 
 #[tokio::test]

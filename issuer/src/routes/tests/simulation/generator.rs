@@ -207,6 +207,18 @@ impl Generator {
                 choices.push((40, Just(next).boxed()));
             }
         }
+        // The session that has taken streams over is revoked, and its user logs in once more.
+        match self.events[..] {
+            [.., Event::HandOver(machine, _)] => {
+                let north = Selection::Only(ClusterName::North);
+                let revoke = Event::Revoke(Target::Session(machine), north, LONG);
+                choices.push((15, Just(revoke).boxed()));
+            }
+            [.., Event::HandOver(machine, replica), Event::Revoke(..)] => {
+                choices.push((25, Just(Event::HandOver(machine, replica)).boxed()));
+            }
+            _ => {}
+        }
         let repeats = self.earlier(|event| match event {
             Event::Block(target, selection, SHORT) => Some(Event::Block(target, selection, LONG)),
             _ => None,

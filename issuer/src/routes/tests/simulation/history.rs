@@ -157,7 +157,7 @@ impl History {
             Event::RenewFor(machine, other) => {
                 let ids = [machine, other].map(|machine| self.latest_renewable(machine));
                 if let [Some(id), Some(earlier)] = ids {
-                    self.renew_streams(id, Some(earlier)).await?;
+                    self.renew_streams(id, Some(earlier), &[]).await?;
                 }
             }
             Event::Renew(machine, replica) => {
@@ -327,24 +327,36 @@ impl History {
         self.credentials.push((credential, token));
 
         if replica.0 == ClusterName::North {
-            self.renew_streams(id, None).await?;
-            for earlier in self.handed_over.get(&machine).cloned().unwrap_or_default() {
-                self.renew_streams(id, Some(earlier)).await?;
+            self.renew_streams(id, None, &[]).await?;
+            let chain = Vec::from_iter(self.handed_over.get(&machine).cloned().unwrap_or_default());
+            for (index, earlier) in chain.iter().enumerate() {
+                self.renew_streams(id, Some(*earlier), &chain[index + 1..])
+                    .await?;
             }
         }
         Ok(())
     }
 
     /// Presents the credential with this ID to each replica, for its own session or for that of the
-    /// credential `earlier`.
-    async fn renew_streams(&mut self, id: usize, earlier: Option<usize>) -> Result<(), String> {
+    /// credential `earlier`, whose streams came through the sessions of `intermediates`.
+    async fn renew_streams(
+        &mut self,
+        id: usize,
+        earlier: Option<usize>,
+        intermediates: &[usize],
+    ) -> Result<(), String> {
         let (credential, token) = &self.credentials[id];
         let session = &self.credentials[earlier.unwrap_or(id)].0.session;
         let earlier = earlier.map(|earlier| &self.credentials[earlier].1);
+        let intermediates = intermediates.iter().map(|id| &self.credentials[*id]);
+        let through = Vec::from_iter(intermediates.clone().map(|(_, token)| token));
 
         for replica in ClusterName::North.replicas() {
             let subject = format!("of {} at {replica}", credential.session.machine);
-            let count = self.world.renew_streams(token, earlier, replica).await;
+            let count = self
+                .world
+                .renew_streams(token, earlier, &through, replica)
+                .await;
 
             // Unlike a request, a renewal may have an expired token.
             if self.model.is_connected(replica) && self.model.now < credential.expires_at() {
@@ -354,10 +366,19 @@ impl History {
             }
             let Some(count) = count else { continue };
 
+            let stops = intermediates
+                .clone()
+                .map(|(it, _)| self.model.stops_handover(&it.session, replica));
+            let is_stopped = match stops.max().unwrap_or_default() {
+                Truth::Yes => true,
+                Truth::Maybe => count == 0,
+                Truth::No => false,
+            };
+
             let mut expected = 0;
             for stream in streams_at(&mut self.streams, replica) {
                 stream.compare_with(credential);
-                expected += usize::from(stream.renew(credential, session));
+                expected += usize::from(!is_stopped && stream.renew(credential, session));
             }
             if count != expected {
                 return Err(format!(

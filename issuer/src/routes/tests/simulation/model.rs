@@ -67,6 +67,8 @@ pub(super) struct Stream {
     pub(super) credential: Credential,
     pub(super) replica: Replica,
     renewed_until: i64,
+    /// The renewal that has set `renewed_until`.
+    sustained_by: Option<Credential>,
     /// That of the credential that expires at `renewed_until`.
     policy: Policy,
     has_lost_permissions: bool,
@@ -238,7 +240,9 @@ impl Model {
             replica,
             ..
         } = stream;
-        let is_revoked = self.is_revoked(&credential.session, replica.0, Some(credential.id));
+        let credentials = || [credential].into_iter().chain(&stream.sustained_by);
+        let is_revoked =
+            any(credentials().map(|it| self.is_revoked(&it.session, replica.0, Some(it.id))));
         let is_denied = match self.outages.get(replica) {
             Some(Outage::Since(start)) if self.had_incident(*replica, start - RECOVERY_TIME) => {
                 Maybe | self.is_past(start + 31)
@@ -248,9 +252,8 @@ impl Model {
                 is_revoked & Maybe | self.is_past_some_time(start + 20, start + 31)
             }
             _ if self.is_connected(*replica) => is_revoked,
-            _ if self.is_only_delayed(*replica) => {
-                self.enforces_with_delay(&credential.session, replica.0, Some(credential.id))
-            }
+            _ if self.is_only_delayed(*replica) => any(credentials()
+                .map(|it| self.enforces_with_delay(&it.session, replica.0, Some(it.id)))),
             _ => Maybe,
         };
         let is_unrenewed = Truth::from(replica.0 == ClusterName::North)
@@ -282,6 +285,19 @@ impl Model {
             [false, false] => No,
             _ => Maybe,
         }
+    }
+
+    /// Whether a handover through this session sustains nothing. *Renewal of open streams.*
+    pub(super) fn stops_handover(&self, session: &Session, replica: Replica) -> Truth {
+        if !self.is_connected(replica) {
+            return Maybe;
+        }
+
+        let target = Revoked::Session(replica.0, session.login_time);
+        let revocations = self
+            .revocations_in(replica.0)
+            .filter(|it| it.target == target);
+        any(revocations.map(|it| self.is_past(it.created_at)))
     }
 
     /// Whether a logout fails, because the replica cannot store it.
@@ -745,6 +761,7 @@ impl Stream {
         Self {
             renewed_until: credential.expires_at(),
             policy: credential.policy,
+            sustained_by: None,
             has_lost_permissions: false,
             credential,
             replica,
@@ -772,6 +789,7 @@ impl Stream {
             && renewal.session.claims.grants_all_of(&own.claims);
         if applies && renewal.expires_at() >= self.renewed_until {
             (self.renewed_until, self.policy) = (renewal.expires_at(), renewal.policy);
+            self.sustained_by = Some(renewal.clone());
         }
         applies
     }

@@ -291,3 +291,29 @@ fn block_of_a_group_fails_after_the_group_gets_a_prefix() {
         Block(Group("dev"), Only(North), LONG),
     ]);
 }
+
+#[test]
+fn revoking_a_session_closes_the_streams_that_it_took_over() {
+    replay(&[
+        LogIn(LAPTOP, NORTH),
+        OpenWatch(LAPTOP, NORTH),
+        HandOver(LAPTOP, NORTH),
+        Revoke(Session(LAPTOP), Only(North), LONG),
+        Wait(5),
+    ]);
+}
+
+#[test]
+fn handover_ends_at_a_revoked_session_that_sustained_nothing() {
+    replay(&[
+        LogIn(LAPTOP, NORTH),
+        OpenWatch(LAPTOP, NORTH),
+        // The second session cannot sustain the watch, because it has another name.
+        Rename(Ann, "idp:zoe"),
+        HandOver(LAPTOP, NORTH),
+        Revoke(Session(LAPTOP), Only(North), LONG),
+        Rename(Ann, "idp:ann"),
+        HandOver(LAPTOP, NORTH),
+        Wait(660),
+    ]);
+}

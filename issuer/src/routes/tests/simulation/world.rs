@@ -13,10 +13,12 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use axum::Router;
 use axum::body::{Body, Bytes};
+use axum::http::request::Builder;
 use axum::http::{Request, Response, StatusCode};
 use fakes::{ClientSession, Idp};
 use futures_util::future::join_all;
 use futures_util::{FutureExt as _, stream};
+use gatepass_api::gateway::renewal::INTERMEDIATE_SESSIONS_HEADER;
 use gatepass_api::revocation::spread::{ReportedAccount, Spread, companion, to_object};
 use gatepass_api::revocation::verdict::Report;
 use gatepass_api::revocation::{Revocation, RevocationSpec, Target, lift};
@@ -326,6 +328,7 @@ impl World {
         &self,
         token: &Token,
         earlier: Option<&Token>,
+        intermediates: &[&Token],
         replica: Replica,
     ) -> Option<usize> {
         let mut body = json!({"token": token.text});
@@ -333,7 +336,12 @@ impl World {
             body["earlierSession"] = earlier.verified.session_id().into();
         }
 
-        let response = self.post(replica, "/v1/renewals/here", &body, None).await?;
+        let mut request = Request::post("/v1/renewals/here");
+        for token in intermediates {
+            request = request.header(INTERMEDIATE_SESSIONS_HEADER, token.verified.session_id());
+        }
+
+        let response = self.send_json(replica, request, body.to_string()).await?;
         let (_replica_id, count): (u64, usize) = serde_json::from_value(response).unwrap();
         Some(count)
     }
@@ -400,7 +408,7 @@ impl World {
         key: Option<&ClientSession>,
     ) -> Option<Value> {
         let body = body.to_string();
-        let mut request = Request::post(path).header("content-type", "application/json");
+        let mut request = Request::post(path);
         if let Some(key) = key {
             let cluster_id = &self.config_of(replica).cluster.id;
             let proof = key.proof(
@@ -411,6 +419,11 @@ impl World {
             );
             request = request.header("dpop", proof);
         }
+        self.send_json(replica, request, body).await
+    }
+
+    async fn send_json(&self, replica: Replica, request: Builder, body: String) -> Option<Value> {
+        let request = request.header("content-type", "application/json");
         let response = self
             .send(replica, request.body(body.into()).unwrap())
             .await?;

@@ -25,6 +25,9 @@ pub struct Lease {
     /// The session whose requests the token keeps open, if that is not the token's own.
     #[serde(skip)]
     pub(super) earlier_session: Option<String>,
+    /// The sessions between that one and the token's own.
+    #[serde(skip)]
+    pub(super) intermediate_sessions: Vec<String>,
 }
 
 impl Lease {
@@ -41,6 +44,7 @@ impl Lease {
             renew_at: credential.renewal_time(now),
             expires: credential.local_not_after(),
             earlier_session: None,
+            intermediate_sessions: Vec::new(),
         })
     }
 
@@ -54,6 +58,7 @@ impl Lease {
             renew_at: now.saturating_add(lifetime * 3 / 4),
             expires: now.saturating_add(lifetime),
             earlier_session: None,
+            intermediate_sessions: Vec::new(),
         })
     }
 
@@ -66,6 +71,13 @@ impl Lease {
     pub fn with_earlier_session(self, earlier_session: Option<String>) -> Self {
         Self {
             earlier_session,
+            ..self
+        }
+    }
+
+    pub fn with_intermediate_sessions(self, intermediate_sessions: Vec<String>) -> Self {
+        Self {
+            intermediate_sessions,
             ..self
         }
     }
@@ -85,7 +97,10 @@ impl Lease {
             token: self.token.clone(),
             earlier_session: self.earlier_session.clone(),
         };
-        Ok(ctx.client()?.present_renewal(&request).await?)
+        Ok(ctx
+            .client()?
+            .present_renewal(&request, &self.intermediate_sessions)
+            .await?)
     }
 }
 
@@ -152,6 +167,7 @@ mod tests {
             renew_at: at(0),
             expires: at(seconds),
             earlier_session: None,
+            intermediate_sessions: Vec::new(),
         };
         let held = HeldLease::default();
         assert!(held.adopt(expiring_at(100), at(0)));

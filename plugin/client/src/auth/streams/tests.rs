@@ -19,6 +19,7 @@ fn due_lease() -> Lease {
         renew_at: seconds_ago(1),
         expires: seconds_ago(-100),
         earlier_session: None,
+        intermediate_sessions: Vec::new(),
     }
 }
 

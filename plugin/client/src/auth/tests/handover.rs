@@ -35,8 +35,10 @@ async fn later_logins_take_over_a_live_session() {
 
     let logins = [log_in(&ctx).await, log_in(&ctx).await, log_in(&ctx).await];
 
-    for login in &logins {
-        assert_eq!(successor_of(&ctx, login).await.unwrap(), logins[2]);
+    for (login, intermediate_count) in logins.iter().zip([1, 0, 0]) {
+        let successor = successor_of(&ctx, login).await.unwrap();
+        assert_eq!(successor.login, logins[2]);
+        assert_eq!(successor.intermediate_sessions.len(), intermediate_count);
     }
 }
 
@@ -93,7 +95,10 @@ async fn session_that_the_login_could_not_read_is_refreshed_afterwards() {
         }
         let successor = successor_of(&context(&home), &earlier.fingerprint()).await;
 
-        assert_eq!(successor.ok(), is_taken_over.then(|| later.fingerprint()));
+        assert_eq!(
+            successor.ok().map(|it| it.login),
+            is_taken_over.then(|| later.fingerprint())
+        );
         assert_eq!(cluster.requests(TOKEN_PATH).len(), refreshes);
     }
 }

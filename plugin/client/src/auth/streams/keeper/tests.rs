@@ -22,6 +22,7 @@ fn issued_at(seconds: i64) -> Lease {
         renew_at: at(seconds + 480),
         expires: at(seconds + 600),
         earlier_session: None,
+        intermediate_sessions: Vec::new(),
     }
 }
 
