@@ -133,6 +133,8 @@ pub(super) enum Event {
     Unrevoke(Target, Selection),
     /// Deletes the target's blocks, as `kubectl delete` or a prune does.
     DeleteBlocks(Target, Selection),
+    /// The same while the API server briefly refuses writes, after which all replicas are replaced.
+    DeleteBlocksInRollout(Target, Selection),
     /// Sets `blockIssuance` to false in the target's blocks.
     EditBlocks(Target, Selection),
     Reload(Replica, Policy),
@@ -205,6 +207,9 @@ impl fmt::Display for Event {
             }
             Self::DeleteBlocks(target, selection) => {
                 write!(f, "the blocks of {target} are deleted {selection}")
+            }
+            Self::DeleteBlocksInRollout(target, selection) => {
+                write!(f, "a rollout deletes the blocks of {target} {selection}")
             }
             Self::EditBlocks(target, selection) => {
                 write!(f, "the blocks of {target} become revocations {selection}")

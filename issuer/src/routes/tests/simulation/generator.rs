@@ -234,7 +234,11 @@ impl Generator {
             _ => None,
         });
         choices.extend(reversals.map(|reversals| (2 + 3 * outages, reversals)));
-        for end in [Event::DeleteBlocks, Event::EditBlocks] {
+        for end in [
+            Event::DeleteBlocks,
+            Event::DeleteBlocksInRollout,
+            Event::EditBlocks,
+        ] {
             let ends = self.earlier(|event| match event {
                 Event::Block(target, selection, _) => Some(end(target, selection)),
                 _ => None,

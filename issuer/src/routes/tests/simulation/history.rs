@@ -240,11 +240,15 @@ impl History {
                 self.model.reload(replica, policy);
                 self.world.reload(replica, policy);
             }
-            Event::Restart(replica) => {
-                self.streams.retain(|(stream, _)| stream.replica != replica);
-                self.model.restart(replica);
-                self.world.restart(replica);
+            Event::DeleteBlocksInRollout(target, selection) => {
+                if let Some((revoked, target)) = self.resolve(target, selection) {
+                    for cluster in selection.clusters() {
+                        self.delete_blocks_in_rollout(revoked, &target, cluster)
+                            .await;
+                    }
+                }
             }
+            Event::Restart(replica) => self.restart(replica),
             Event::CutOff(replica) | Event::Reconnect(replica) => {
                 let is_cut_off = matches!(event, Event::CutOff(_));
                 self.model.set_cut_off(replica, is_cut_off);
@@ -262,6 +266,31 @@ impl History {
             Event::Wait(seconds) => self.world.wait(seconds).await,
         }
         Ok(())
+    }
+
+    fn restart(&mut self, replica: Replica) {
+        self.streams.retain(|(stream, _)| stream.replica != replica);
+        self.model.restart(replica);
+        self.world.restart(replica);
+    }
+
+    async fn delete_blocks_in_rollout(
+        &mut self,
+        revoked: Revoked,
+        target: &api::Target,
+        cluster: ClusterName,
+    ) {
+        if !self.model.is_healthy(cluster) {
+            return;
+        }
+
+        self.model.end_blocks(revoked, cluster, false);
+        self.world.delete_blocks_and_stop(target, cluster).await;
+
+        self.model.now = self.world.now();
+        for replica in cluster.replicas() {
+            self.restart(replica);
+        }
     }
 
     /// The claims of a new ID token, unless the provider refuses.

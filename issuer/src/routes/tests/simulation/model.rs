@@ -415,7 +415,7 @@ impl Model {
             .all(|replica| self.is_cut_off(replica))
     }
 
-    fn is_healthy(&self, cluster: ClusterName) -> bool {
+    pub(super) fn is_healthy(&self, cluster: ClusterName) -> bool {
         cluster
             .replicas()
             .into_iter()

@@ -317,3 +317,14 @@ fn handover_ends_at_a_revoked_session_that_sustained_nothing() {
         Wait(660),
     ]);
 }
+
+#[test]
+fn deleted_block_outlasts_the_rollout_that_deleted_it() {
+    replay(&[
+        LogIn(LAPTOP, NORTH),
+        Block(Name("idp:ann"), Only(North), ENDLESS),
+        DeleteBlocksInRollout(Name("idp:ann"), Only(North)),
+        Wait(5),
+        LogIn(DESKTOP, NORTH),
+    ]);
+}

@@ -53,6 +53,7 @@ use crate::statuses::StatusReporter;
 const RESYNC_TIME: i64 = 5;
 /// The same once there has been an incident, during which a list can take over 20 seconds.
 const SLOW_RESYNC_TIME: i64 = 45;
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// All histories share the configurations and the audit log's thread, which are slow to create.
 /// There is one configuration for each cluster and policy.
@@ -579,6 +580,21 @@ impl World {
             } else {
                 state.delete(name_of(block));
             }
+        }
+    }
+
+    /// The replicas are told to stop while they still have the blocks' replacements to store.
+    pub(super) async fn delete_blocks_and_stop(&self, target: &Target, cluster: ClusterName) {
+        let api_server = &self.api_servers[cluster as usize];
+        api_server.state().denied = vec!["POST revocations"];
+        self.end_blocks(target, cluster, false);
+        sleep(Duration::from_secs(1)).await;
+        api_server.state().denied.clear();
+
+        let deadline = Instant::now() + SHUTDOWN_TIMEOUT;
+        for replica in cluster.replicas() {
+            let writer = &self.replicas[&replica].app.revocation_writer;
+            writer.finish_replacements(deadline).await;
         }
     }
 
