@@ -56,8 +56,6 @@ struct User {
 /// credential.
 struct RequestGroup {
     credential: Arc<GatewayCredential>,
-    /// The latest renewal that applies to these requests.
-    renewal: Option<Arc<GatewayCredential>>,
     requests: Vec<Arc<Registration>>,
 }
 
@@ -160,7 +158,6 @@ impl Registry {
             let requests = Vec::new();
             groups.push(RequestGroup {
                 credential,
-                renewal: None,
                 requests,
             });
             groups.len() - 1
@@ -198,10 +195,9 @@ impl Registry {
         let user = self.user(renewal);
         let shared = Arc::new(renewal.clone());
         let mut count = 0;
-        for group in lock(&user.groups).iter_mut() {
+        for group in lock(&user.groups).iter() {
             if let Some(until) = group.credential.renewed_until(renewal, earlier_session) {
                 count += group.requests.len();
-                group.record_renewal(renewal);
                 for request in &group.requests {
                     request.sustain(&shared, until);
                 }
@@ -214,18 +210,10 @@ impl Registry {
 
     /// Closes the requests whose session has not renewed in time, or not since the rules changed.
     pub(super) fn close_unrenewed(&self, cluster: &Cluster, now: Timestamp) {
-        let grace = cluster.lifetimes.grace;
         for user in self.active_users() {
-            for group in lock(&user.groups).iter() {
-                for request in group.requests.iter().filter(|_| cluster.requires_renewal) {
-                    let until = request.renewed_until();
-                    if let Err(denied) = group.credential.check_renewed(until, grace, now) {
-                        request.close(CloseReason::Denied(denied));
-                    }
-                }
-
-                if let Err(denied) = cluster.check_rule_changes(group.latest(), now) {
-                    group.close(&denied);
+            for request in lock(&user.groups).iter().flat_map(|group| &group.requests) {
+                if let Err(denied) = request.check_renewed(cluster, now) {
+                    request.close(CloseReason::Denied(denied));
                 }
             }
         }
@@ -398,18 +386,6 @@ impl RequestGroup {
             && self.credential == *credential
     }
 
-    /// The credential that expires last, of the requests' own and their renewals.
-    fn latest(&self) -> &GatewayCredential {
-        self.renewal.as_ref().unwrap_or(&self.credential)
-    }
-
-    fn record_renewal(&mut self, renewal: &GatewayCredential) {
-        let expiry = |it: &GatewayCredential| it.login().map(|login| login.not_after);
-        if expiry(renewal) >= expiry(self.latest()) {
-            self.renewal = Some(Arc::new(renewal.clone()));
-        }
-    }
-
     fn close(&self, denied: &AccessDenied) {
         for request in &self.requests {
             request.close(CloseReason::Denied(denied.clone()));
@@ -431,6 +407,17 @@ impl Counter {
 impl Registration {
     fn renewed_until(&self) -> Timestamp {
         Timestamp::from_unix(self.renewed_until.load(Ordering::Relaxed))
+    }
+
+    fn check_renewed(&self, cluster: &Cluster, now: Timestamp) -> Result<(), AccessDenied> {
+        if cluster.requires_renewal {
+            let (until, grace) = (self.renewed_until(), cluster.lifetimes.grace);
+            self.credential.check_renewed(until, grace, now)?;
+        }
+
+        let state = lock(&self.state);
+        let latest = state.sustained_by.as_ref().unwrap_or(&self.credential);
+        cluster.check_rule_changes(latest, now)
     }
 
     /// Applies a renewal that expires at `until`. An older token sustains nothing, so its revocation

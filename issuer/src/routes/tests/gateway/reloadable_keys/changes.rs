@@ -34,7 +34,7 @@ fn harmless(path: &'static str, value: impl serde::Serialize) -> Change {
         edits: vec![(path, json!(value))],
         closes_at_once: BTreeSet::new(),
         closes_after_expiry: BTreeSet::new(),
-        keeps_names: [Name::OfUser, Name::OfGroup, Name::OfJob, Name::UidOfJob].into(),
+        keeps_names: [Name::User, Name::Group, Name::Job, Name::JobUid].into(),
     }
 }
 
@@ -108,42 +108,42 @@ fn of_mappings() -> Vec<Change> {
     let extra = json!([{"key": "example.com/subject", "valueExpression": "claims.sub"}]);
     vec![
         mapping(
-            Name::OfJob,
+            Name::Job,
             "authentication.jwt.claimMappings.username.claim",
             "sub",
         ),
         mapping(
-            Name::OfJob,
+            Name::Job,
             "authentication.jwt.claimMappings.username.prefix",
             "new:",
         ),
         mapping(
-            Name::OfJob,
+            Name::Job,
             "authentication.jwt.claimMappings.username",
             &from_subject,
         ),
         mapping(
-            Name::OfGroup,
+            Name::Group,
             "authentication.jwt.claimMappings.groups.claim",
             "roles",
         ),
         mapping(
-            Name::OfGroup,
+            Name::Group,
             "authentication.jwt.claimMappings.groups.prefix",
             "new:",
         ),
         mapping(
-            Name::OfGroup,
+            Name::Group,
             "authentication.jwt.claimMappings.groups",
             &from_subject,
         ),
         mapping(
-            Name::UidOfJob,
+            Name::JobUid,
             "authentication.jwt.claimMappings.uid",
             json!({"claim": "oid"}),
         ),
         mapping(
-            Name::UidOfJob,
+            Name::JobUid,
             "authentication.jwt.claimMappings.uid",
             &from_subject,
         ),

@@ -24,10 +24,10 @@ pub(super) enum Stream {
 /// The names that `revoke` takes as seen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Name {
-    OfUser,
-    OfGroup,
-    OfJob,
-    UidOfJob,
+    User,
+    Group,
+    Job,
+    JobUid,
 }
 
 /// The path of a key, in which a list without an index stands for its first item, and a new value.
@@ -212,10 +212,10 @@ impl Scene {
 
     pub(super) fn remembered_names(&self) -> BTreeSet<Name> {
         let names = [
-            (Name::OfUser, Target::User("idp:alice".into())),
-            (Name::OfGroup, Target::Group("sre".into())),
-            (Name::OfJob, Target::User("idp:job".into())),
-            (Name::UidOfJob, Target::Uid("job".into())),
+            (Name::User, Target::User("idp:alice".into())),
+            (Name::Group, Target::Group("sre".into())),
+            (Name::Job, Target::User("idp:job".into())),
+            (Name::JobUid, Target::Uid("job".into())),
         ];
 
         let statuses = &self.fixture.issuer.app.statuses;
