@@ -63,14 +63,15 @@ fn reports_a_lost_permission_to_impersonate_groups() {
 
 #[test]
 fn reports_a_failing_provider() {
-    let world = World::behind_gateway(&DIRS, "provider");
+    let mut world = World::behind_gateway(&DIRS, "provider");
     wait_for_sample(&world.issuer, "gatepass_identity_providers_failing 0");
 
     world.issuer.edit(|config| {
         config["authentication"]["jwt"][0]["issuer"]["url"] =
             format!("{}/gone", world.idp.issuer).into();
     });
-    world.issuer.send_sighup();
+    // A reload would refuse this provider.
+    world.issuer.restart();
 
     wait_for_sample(&world.issuer, "gatepass_identity_providers_failing 1");
 }
