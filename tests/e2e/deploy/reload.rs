@@ -107,7 +107,14 @@ fn with_invalid_rule(values: &Value) -> Value {
     invalid
 }
 
-fn change_values_beside_a_shell(helm: &Path, namespace: &'static str, port: u16) {
+/// The user's name has no prefix. On the shared node, an issuer that gives every name a prefix would
+/// report the other tests' revocations as missed.
+fn change_values_beside_a_shell(
+    helm: &Path,
+    namespace: &'static str,
+    user: &'static str,
+    port: u16,
+) {
     let fixture = Fixture {
         release: prepare(namespace, port),
         namespace,
@@ -132,7 +139,6 @@ fn change_values_beside_a_shell(helm: &Path, namespace: &'static str, port: u16)
     let partner_ca = std::fs::read_to_string(&partner.ca_file).expect("the provider has a CA");
     let mut values = json!({
         "preStopSeconds": 1,
-        "idp": {"usernamePrefix": format!("{namespace}-")},
         "extraIdentityProviders": [{
             "issuer": {
                 "url": partner.issuer,
@@ -165,7 +171,7 @@ fn change_values_beside_a_shell(helm: &Path, namespace: &'static str, port: u16)
 
     release.kubectl("wait --for=condition=Ready pod/shell --timeout=180s");
     let pods = fixture.pods();
-    let (nora, mut shell) = fixture.open_shell("nora", release.idp);
+    let (employee, mut shell) = fixture.open_shell(user, release.idp);
     let (guest, mut guest_shell) = fixture.open_shell("gus", &partner);
 
     // A new role and a removed provider are in effect when Helm returns.
@@ -175,7 +181,7 @@ fn change_values_beside_a_shell(helm: &Path, namespace: &'static str, port: u16)
     let digest = fixture.assert_in_effect();
     assert!(!guest.kubectl_without_terminal(&["get", "pods"]).ok);
     let as_role = ["sudo", "--reason=test", "--", "kubectl", "auth", "whoami"];
-    let identity = nora.gatepass(&as_role).expect_ok().stdout;
+    let identity = employee.gatepass(&as_role).expect_ok().stdout;
     assert_contains(&identity, "gatepass:sudo:debug");
     guest_shell.wait_for("no longer trusted");
 
@@ -280,12 +286,12 @@ fn refuse_jobs(fixture: &Fixture) {
 #[ignore = "node: needs a node and Helm"]
 fn helm_3_changes_values_without_closing_a_shell() {
     let [helm, _] = helm_versions();
-    change_values_beside_a_shell(&helm, "reload-3", 30_485);
+    change_values_beside_a_shell(&helm, "reload-3", "norbert", 30_485);
 }
 
 #[test]
 #[ignore = "node: needs a node and Helm"]
 fn helm_4_changes_values_without_closing_a_shell() {
     let [_, helm] = helm_versions();
-    change_values_beside_a_shell(&helm, "reload-4", 30_486);
+    change_values_beside_a_shell(&helm, "reload-4", "philippa", 30_486);
 }
