@@ -131,6 +131,8 @@ fn upgrade_with_a_wrong_provider(installation: &Installation) {
         .kubectl(&["get", "pods"])
         .expect_ok();
 
+    // The later steps count the namespace's pods, and a failed Job stays for an hour.
+    installation.run("kubectl --namespace gatepass delete jobs --all --cascade=foreground");
     installation.edit_values(|values| values["idp"]["issuer"] = json!(provider));
     installation.upgrade();
     installation.assert_guarantees("undoing a value");
