@@ -4,18 +4,12 @@
 //! them before it deletes a block. If a block ends in another way, the issuer creates them.
 //! Deleting those too undoes the block in full.
 
-use serde_json::Value;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use super::status::Status;
-use super::stored::{ISSUER_REPLACEMENT_PREFIX, REPLACEMENT_PREFIX, StoredRevocation};
+use super::stored::StoredRevocation;
 use super::{LOGIN_LEEWAY, MAX_SESSION_SECONDS, RevocationSpec, Target};
-
-/// The start of the name of each revocation that replaces a block.
-pub const NAME_PREFIX: &str = REPLACEMENT_PREFIX;
-/// The start of the name of each replacement that an issuer creates.
-pub const ISSUER_NAME_PREFIX: &str = ISSUER_REPLACEMENT_PREFIX;
 
 const REASON: &str = "this login is from before a block was lifted";
 
@@ -33,7 +27,7 @@ pub fn replacement(target: Target, end: i64) -> RevocationSpec {
 
 /// The revocations that must exist before `deleted` are deleted at `now`. There are none unless one
 /// of those is a block. They also deny what the deleted plain revocations of their targets did.
-pub fn replacements_of(deleted: &[StoredRevocation], now: i64) -> Vec<RevocationSpec> {
+pub fn replacements(deleted: &[StoredRevocation], now: i64) -> Vec<RevocationSpec> {
     let mut targets = Vec::new();
     let blocks = deleted.iter().filter(|it| it.is_block());
     for target in blocks.flat_map(targets_of) {
@@ -49,23 +43,6 @@ pub fn replacements_of(deleted: &[StoredRevocation], now: i64) -> Vec<Revocation
         replacement(target, end)
     };
     targets.into_iter().map(replace).collect()
-}
-
-/// Like [`replacements_of`], for `Revocation` objects.
-pub fn replacements(objects: &[Value], now: i64) -> Vec<RevocationSpec> {
-    let deleted = Vec::from_iter(objects.iter().map(StoredRevocation::from_object));
-    replacements_of(&deleted, now)
-}
-
-/// Whether a `Revocation` object is a block, even an expired one.
-pub fn is_block(object: &Value) -> bool {
-    StoredRevocation::from_object(object).is_block()
-}
-
-/// Whether a `Revocation` object has expired at `now`.
-pub fn is_expired(object: &Value, now: i64) -> bool {
-    let lifetime = StoredRevocation::from_object(object).lifetime();
-    lifetime.is_expired(now)
 }
 
 /// The issuer ignores an object without a valid target.
@@ -96,7 +73,7 @@ pub fn targets(blocked: &Target, status: &Status) -> Vec<Target> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
 
@@ -118,7 +95,8 @@ mod tests {
     /// The target and the `loggedInBefore` of each replacement, for a deletion on 5 January.
     fn replace(objects: &[Value]) -> Value {
         let now = OffsetDateTime::parse("2027-01-05T12:00:00Z", &Rfc3339).unwrap();
-        let specs = replacements(objects, now.unix_timestamp()).into_iter();
+        let deleted = Vec::from_iter(objects.iter().map(StoredRevocation::from_object));
+        let specs = replacements(&deleted, now.unix_timestamp()).into_iter();
         specs
             .map(|spec| json!([spec.target, spec.logged_in_before]))
             .collect()

@@ -4,8 +4,9 @@
 mod kind;
 mod lifetime;
 
-pub use kind::{BACKCHANNEL_LOGOUT_PREFIX, Kind, LOGOUT_PREFIX};
-pub(super) use kind::{ISSUER_REPLACEMENT_PREFIX, REPLACEMENT_PREFIX};
+pub use kind::{
+    BACKCHANNEL_LOGOUT_PREFIX, ISSUER_REPLACEMENT_PREFIX, Kind, LOGOUT_PREFIX, REPLACEMENT_PREFIX,
+};
 pub use lifetime::Lifetime;
 use lifetime::parse_time;
 use serde::{Deserialize, Deserializer};

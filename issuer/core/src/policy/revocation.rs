@@ -11,9 +11,8 @@ mod cache;
 mod view;
 
 pub use cache::{CacheWriter, MAX_VIEW_AGE, Mode, RevocationCache, StaleView};
-use gatepass_api::revocation::lift::ISSUER_NAME_PREFIX;
 use gatepass_api::revocation::status::Account;
-use gatepass_api::revocation::stored::Lifetime;
+use gatepass_api::revocation::stored::{ISSUER_REPLACEMENT_PREFIX, Lifetime};
 use gatepass_api::revocation::{MAX_REASON, RevocationSpec, Target, TargetError};
 pub use view::{Denial, IssuanceDenial, LoginSession, Principal, RevocationView};
 
@@ -150,7 +149,7 @@ pub fn replacement_name(target: &Target) -> String {
         _ => "",
     };
     let hash = ids::hash(&[target.kind(), provider, target.value()]);
-    format!("{ISSUER_NAME_PREFIX}{hash}")
+    format!("{ISSUER_REPLACEMENT_PREFIX}{hash}")
 }
 
 #[cfg(test)]

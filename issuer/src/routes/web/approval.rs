@@ -269,7 +269,7 @@ fn login_expired(id: &str) -> EarlyResponse {
     unchanged(StatusCode::FORBIDDEN, message, id)
 }
 
-/// The page for a confirming login that the identity provider has ended with this error.
+/// The page for a confirming login that failed with this error from the identity provider.
 pub(super) fn not_confirmed(id: &str, error: &str) -> EarlyResponse {
     let message = format!(
         "the login that confirms your approval was canceled or refused. The identity provider \

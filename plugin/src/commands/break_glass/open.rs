@@ -223,7 +223,7 @@ fn close_replaced(
         }
         ctx.terminal.say(&format!(
             "This replaces the previous emergency session, whose certificate remains valid until \
-             {} UTC, or until you close the new session. {}",
+             {} UTC. Closing the new session also revokes it. {}",
             format_time(session.not_after),
             session.revocation_advice()
         ));

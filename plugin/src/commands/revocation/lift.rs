@@ -1,9 +1,8 @@
 //! What `unrevoke` deletes, and what it [puts in the place of a block](gatepass_api::revocation::lift).
 //! One context and many share these rules.
 
-use gatepass_api::revocation::lift::{self, NAME_PREFIX};
-use gatepass_api::revocation::stored::StoredRevocation;
-use gatepass_api::revocation::{Revocation, Target};
+use gatepass_api::revocation::stored::{REPLACEMENT_PREFIX, StoredRevocation};
+use gatepass_api::revocation::{Revocation, Target, lift};
 use gatepass_client::error::Error;
 use gatepass_escape::Escaped;
 use time::OffsetDateTime;
@@ -24,7 +23,7 @@ pub(super) fn has_target(revocation: &StoredRevocation, targets: &[Target]) -> b
 
 /// The start of the replacements' names, which is the same in every cluster.
 pub(super) fn new_name() -> Result<String, Error> {
-    Ok(format!("{NAME_PREFIX}{}", random_suffix()?))
+    Ok(format!("{REPLACEMENT_PREFIX}{}", random_suffix()?))
 }
 
 /// The revocations that replace the blocks among `objects`, if those are deleted at `now`.
@@ -33,7 +32,7 @@ pub(super) fn replacements(
     objects: &[StoredRevocation],
     now: OffsetDateTime,
 ) -> Vec<Revocation> {
-    let specs = lift::replacements_of(objects, now.unix_timestamp());
+    let specs = lift::replacements(objects, now.unix_timestamp());
     (1..)
         .zip(specs)
         .map(|(number, spec)| Revocation::new(format!("{name}-{number}"), spec))

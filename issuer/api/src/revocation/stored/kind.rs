@@ -1,9 +1,9 @@
 //! What a revocation is for. Only its name records that, so these prefixes are a stored format.
 
 /// The start of the name of each revocation that replaces a block.
-pub(crate) const REPLACEMENT_PREFIX: &str = "lifted-";
+pub const REPLACEMENT_PREFIX: &str = "lifted-";
 /// The start of the name of each replacement that an issuer creates.
-pub(crate) const ISSUER_REPLACEMENT_PREFIX: &str = "lifted-by-issuer-";
+pub const ISSUER_REPLACEMENT_PREFIX: &str = "lifted-by-issuer-";
 /// The start of the name of the revocation for a user's own logout.
 pub const LOGOUT_PREFIX: &str = "logout-";
 /// The start of the name of the revocation for a logout that the identity provider has reported.

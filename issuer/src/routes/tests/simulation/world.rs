@@ -20,6 +20,7 @@ use futures_util::future::join_all;
 use futures_util::{FutureExt as _, stream};
 use gatepass_api::gateway::renewal::INTERMEDIATE_SESSIONS_HEADER;
 use gatepass_api::revocation::spread::{ReportedAccount, Spread, companion, to_object};
+use gatepass_api::revocation::stored::{REPLACEMENT_PREFIX, StoredRevocation};
 use gatepass_api::revocation::verdict::Report;
 use gatepass_api::revocation::{Revocation, RevocationSpec, Target, lift};
 use gatepass_core::flows::credential::GatewayCredential;
@@ -558,9 +559,10 @@ impl World {
         let now = self.now();
         let mut state = self.api_servers[cluster as usize].state();
 
-        for spec in lift::replacements(&objects, now) {
+        let deleted = Vec::from_iter(objects.iter().map(StoredRevocation::from_object));
+        for spec in lift::replacements(&deleted, now) {
             self.revocation_count += 1;
-            let name = format!("{}{}", lift::NAME_PREFIX, self.revocation_count);
+            let name = format!("{REPLACEMENT_PREFIX}{}", self.revocation_count);
             state.insert(&name, json!(Revocation::new(name.clone(), spec)));
         }
         for object in &objects {
@@ -572,7 +574,8 @@ impl World {
         let objects = self.revocations_of(target, cluster);
         let mut state = self.api_servers[cluster as usize].state();
 
-        for block in objects.iter().filter(|object| lift::is_block(object)) {
+        let is_block = |object: &&Value| StoredRevocation::from_object(object).is_block();
+        for block in objects.iter().filter(is_block) {
             if is_edit {
                 let mut edited = block.clone();
                 edited["spec"]["blockIssuance"] = false.into();
@@ -604,7 +607,7 @@ impl World {
         let objects = state.objects.values();
         objects
             .filter(|object| object["spec"]["target"] == json!(target))
-            .filter(|object| !name_of(object).starts_with(lift::NAME_PREFIX))
+            .filter(|object| !name_of(object).starts_with(REPLACEMENT_PREFIX))
             .cloned()
             .collect()
     }
