@@ -51,6 +51,7 @@ pub struct App {
     pub activity: Arc<ActivityTracker>,
     pub metrics: Arc<Metrics>,
     pub clock: Clock,
+    pub(crate) started_at: Timestamp,
     pub body_timeout: Duration,
     /// Limits the small request bodies that are read without waiting in their connection's queue.
     pub(crate) small_bodies: Semaphore,
@@ -102,6 +103,7 @@ impl App {
             notifier,
             activity: Arc::default(),
             metrics,
+            started_at: clock(),
             clock,
             body_timeout: Duration::from_secs(10),
             small_bodies: Semaphore::new(MAX_SMALL_BODIES),

@@ -71,6 +71,7 @@ pub fn router(app: Arc<App>, gateway: Option<Arc<Gateway>>) -> Router {
                 post(last_cut::find_everywhere),
             )
             .route(last_cut::LOCAL_PATH, post(last_cut::find_locally))
+            .route(last_cut::STARTED_PATH, post(last_cut::start_time))
             .route(
                 path::BREAK_GLASS_EVIDENCE,
                 post(break_glass::record_evidence)

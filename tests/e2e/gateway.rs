@@ -6,6 +6,7 @@ mod audit;
 mod audit_rotation;
 mod audit_stalls;
 mod credentials;
+mod cuts;
 mod diagnosis;
 mod differential;
 mod failover;

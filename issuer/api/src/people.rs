@@ -15,6 +15,9 @@ pub struct Activity {
     pub cuts: Vec<Cut>,
     /// The replicas that did not respond, with the reason. Their users are not listed.
     pub missing: Vec<String>,
+    /// When each replica started, newest first. A replica knows no earlier activity.
+    #[serde(default)]
+    pub started: Vec<String>,
 }
 
 /// An active session.
@@ -27,6 +30,10 @@ pub struct ActiveSession {
     /// them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub groups: Option<Vec<String>>,
+    /// The version that the plugin reported with the session's latest certificate request, if a
+    /// replica remembers it. The client chooses this text.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub plugin_version: Option<String>,
     /// The session ID.
     pub session: String,
     /// The kind of access: `kubectl`, `browser`, `workload`, `lent to …` or `sudo ROLE: REASON`.
@@ -158,6 +165,7 @@ mod tests {
         ActiveSession {
             user: "alice".into(),
             groups: None,
+            plugin_version: None,
             session: "1".into(),
             by: "browser".into(),
             since: "2026-09-14T14:00:00Z".into(),

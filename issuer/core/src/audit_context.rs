@@ -20,8 +20,9 @@ const MAX_DISPLAY_NAME_BYTES: usize = 256;
 const MAX_AUTHN_VALUES: usize = 16;
 const MAX_AUTHN_VALUE_BYTES: usize = 128;
 
-/// The fields of a request's audit record. All are verified, with one exception: until `subject` is
-/// set, `identityProvider` comes from a token whose signature has not been checked.
+/// The fields of a request's audit record. All are verified, with two exceptions: the client
+/// chooses `pluginVersion`, and until `subject` is set, `identityProvider` comes from a token whose
+/// signature has not been checked.
 #[derive(Debug, Default, Serialize)]
 pub struct AuditContext {
     /// The index of the identity provider in the configuration. If the token does not verify, the

@@ -2,6 +2,7 @@
 //! is in memory only; the audit log is the durable record.
 
 mod cuts;
+mod plugins;
 
 use std::collections::{HashMap, VecDeque};
 use std::net::IpAddr;
@@ -17,6 +18,7 @@ use gatepass_core::policy::delegation;
 use gatepass_core::policy::scope::ScopeKind;
 use gatepass_core::timestamp::Timestamp;
 use gatepass_transport::sync::lock;
+pub use plugins::{PluginReport, Plugins};
 
 /// The time without a request after which a session is forgotten.
 const IDLE_TIMEOUT: Duration = Duration::from_mins(10);
@@ -37,6 +39,7 @@ pub struct ActivityTracker {
     /// Newest first.
     refusals: Mutex<VecDeque<Refused>>,
     pub cuts: Cuts,
+    pub plugins: Plugins,
 }
 
 #[derive(Clone, Debug)]
@@ -101,6 +104,7 @@ impl ActivityTracker {
         lock(&self.sessions).retain(|session, activity| {
             now.since(activity.last_seen) < IDLE_TIMEOUT || open_paths.contains_key(session)
         });
+        self.plugins.forget_unused(open_paths, now);
     }
 
     /// Returns the sessions for which `is_authorized` is true, and the recent rejections.
@@ -117,6 +121,7 @@ impl ActivityTracker {
             .map(|(session, activity)| ActiveSession {
                 user: activity.credential.identity().username.clone(),
                 groups: Some(activity.credential.identity().groups.clone()),
+                plugin_version: None,
                 session: session.clone(),
                 by: client_description(&activity.credential),
                 since: session_start(&activity.credential).to_rfc3339(),

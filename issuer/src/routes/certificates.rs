@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::{Request, State};
-use axum::http::StatusCode;
+use axum::http::header::USER_AGENT;
+use axum::http::{HeaderMap, StatusCode};
 use gatepass_api::gateway::{Authentication, Issued};
 use gatepass_api::{CertificateResponse, Token};
 use gatepass_core::audit_context::AuditContext;
@@ -22,6 +23,8 @@ use super::sudo::Deadline;
 use crate::accounts::Sighting;
 use crate::app::App;
 use crate::ca::signer::SignedCertificate;
+
+const MAX_PLUGIN_VERSION_BYTES: usize = 32;
 
 /// `POST /v1/certificates`.
 pub(super) async fn issue(
@@ -60,6 +63,11 @@ async fn exchange(
         .verify_with_proof(app, audit_context, Cluster::verify)
         .await?;
 
+    let plugin_version = plugin_version(&context.head.headers);
+    if let Some(version) = &plugin_version {
+        audit_context.add("pluginVersion", version);
+    }
+
     let (approved, now) = decide(app, context, verified).await?;
 
     let signed = sign(context, &approved)
@@ -70,7 +78,24 @@ async fn exchange(
         .await
         .inspect_err(|_| app.record_failed_issuance())?;
 
+    if cluster.has_gateway
+        && let Some(version) = &plugin_version
+    {
+        let plugins = &app.activity.plugins;
+        let not_after = approved.validity().not_after;
+        plugins.record(approved.session(), version, not_after, now);
+    }
+
     Ok(build_response(cluster, &approved, signed, audited, now))
+}
+
+/// The version in `User-Agent`. The client chooses this text, so escape it before showing it.
+fn plugin_version(headers: &HeaderMap) -> Option<String> {
+    let user_agent = headers.get(USER_AGENT)?.as_bytes();
+    let version = user_agent.strip_prefix(b"kubectl-gatepass/")?;
+
+    let length = version.len().min(MAX_PLUGIN_VERSION_BYTES);
+    Some(String::from_utf8_lossy(&version[..length]).into_owned())
 }
 
 /// Returns the certificate that may be signed, and the time of the decision.

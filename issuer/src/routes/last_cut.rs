@@ -1,23 +1,27 @@
-//! Tells a user why the gateway closed their last stream, at whichever replica that was.
+//! Tells a user why the gateway closed their last stream, at whichever replica that was, and when
+//! the replicas started.
 
 use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::{Request, State};
+use axum::http::HeaderMap;
 use gatepass_api::Code;
 use gatepass_api::gateway::last_cut::LastCutResponse;
 use gatepass_api::people::Cut;
 use gatepass_core::audit_context::AuditContext;
 use gatepass_core::cluster::Cluster;
+use gatepass_core::timestamp::Timestamp;
 
 use super::problem::Problem;
 use super::replicas::{as_replica, require_replica};
 use super::request_context::RequestContext;
 use crate::app::App;
-use crate::peers::{self, REPLICA_ID, Responses};
+use crate::peers::{self, REPLICA_ID};
 
 /// Asks only the replica that receives the request.
 pub(super) const LOCAL_PATH: &str = "/v1/last-cut/here";
+pub(super) const STARTED_PATH: &str = "/v1/started/here";
 const MEDIA_TYPE: &str = "application/json";
 
 /// `POST /v1/last-cut`. It changes nothing, so it has no audit record.
@@ -33,14 +37,31 @@ pub(super) async fn find_everywhere(
     drop(context);
 
     let now = (app.clock)();
-    let query = as_replica(peers::post(LOCAL_PATH, &sessions), &config.cluster, now);
-    let calls = config.peers.call_all(&config.cluster.replicas, &query);
-    let Responses::<Option<Cut>> { others, .. } = calls.await;
+    let cut_query = as_replica(peers::post(LOCAL_PATH, &sessions), &config.cluster, now);
+    let start_query = as_replica(peers::post(STARTED_PATH, &()), &config.cluster, now);
+    let (peers, replicas) = (&config.peers, &config.cluster.replicas);
+    let (cuts, starts) = tokio::join!(
+        peers.call_all::<Option<Cut>>(replicas, &cut_query),
+        peers.call_all::<Timestamp>(replicas, &start_query),
+    );
 
     let local = app.activity.cuts.last_of(&sessions, now);
-    let cuts = others.into_values().flatten().chain(local);
+    let cuts = cuts.others.into_values().flatten().chain(local);
     let cut = cuts.max_by(|a, b| a.time.cmp(&b.time));
-    Ok(Json(LastCutResponse { cut }))
+
+    let starts = starts.others.into_values().chain([app.started_at]);
+    let mut started: Vec<_> = starts.map(Timestamp::to_rfc3339).collect();
+    started.sort_by(|a, b| b.cmp(a));
+    Ok(Json(LastCutResponse { cut, started }))
+}
+
+/// `POST /v1/started/here`: returns this replica's ID and its start time to another replica.
+pub(super) async fn start_time(
+    State(app): State<Arc<App>>,
+    headers: HeaderMap,
+) -> Result<Json<(u64, Timestamp)>, Problem> {
+    require_replica(&app, &headers)?;
+    Ok(Json((*REPLICA_ID, app.started_at)))
 }
 
 /// `POST /v1/last-cut/here`: returns this replica's ID and its latest cut of some sessions to

@@ -1,7 +1,7 @@
 //! Collects the activity of all replicas. Each replica tracks only the requests that it serves, so
 //! the one that is asked for the active users queries the others.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,8 +14,10 @@ use gatepass_api::people::{ActiveSession, Activity};
 use gatepass_core::cluster::Cluster;
 use gatepass_core::timestamp::Timestamp;
 use gatepass_core::token::marker::MacDomain;
+use gatepass_enforcement::activity::PluginReport;
 use gatepass_enforcement::gateway::Gateway;
 use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::{Deserialize, Serialize};
 
 use super::problem::Problem;
 use crate::app::App;
@@ -27,25 +29,43 @@ pub(super) const PATH: &str = "/v1/people/here";
 const AUTH_HEADER: &str = "gatepass-replica";
 const MAX_AUTH_AGE: Duration = Duration::from_mins(1);
 
+#[derive(Deserialize, Serialize)]
+pub(super) struct ReplicaActivity {
+    #[serde(flatten)]
+    activity: Activity,
+    /// By session ID. These sessions may be active only at other replicas.
+    #[serde(default)]
+    plugins: HashMap<String, PluginReport>,
+}
+
+impl ReplicaActivity {
+    fn own(app: &App, gateway: &Gateway) -> Self {
+        Self {
+            activity: Activity {
+                started: vec![app.started_at.to_rfc3339()],
+                ..gateway.activity()
+            },
+            plugins: app.activity.plugins.all(),
+        }
+    }
+}
+
 /// `GET /v1/people/here`: returns this replica's ID and activity to another replica.
 pub(super) async fn local_activity(
     State(app): State<Arc<App>>,
     Extension(gateway): Extension<Arc<Gateway>>,
     headers: HeaderMap,
-) -> Result<Json<(u64, Activity)>, Problem> {
+) -> Result<Json<(u64, ReplicaActivity)>, Problem> {
     require_replica(&app, &headers)?;
-    Ok(Json((*REPLICA_ID, gateway.activity())))
+    Ok(Json((*REPLICA_ID, ReplicaActivity::own(&app, &gateway))))
 }
 
-pub(super) async fn cluster_activity(
-    gateway: &Gateway,
-    cluster: &Cluster,
-    now: Timestamp,
-) -> Activity {
-    let Responses { others, missing } = query_activity(cluster, now).await;
+pub(super) async fn cluster_activity(app: &App, gateway: &Gateway, cluster: &Cluster) -> Activity {
+    let Responses { others, missing } = query_activity(cluster, (app.clock)()).await;
+    let own = ReplicaActivity::own(app, gateway);
     Activity {
         missing,
-        ..merge(others.into_values().chain([gateway.activity()]))
+        ..merge(others.into_values().chain([own]))
     }
 }
 
@@ -87,11 +107,15 @@ pub(super) fn require_replica(app: &App, headers: &HeaderMap) -> Result<(), Prob
 }
 
 /// Merges the replicas' activity into one entry per session, sorted by user.
-fn merge(replicas: impl Iterator<Item = Activity>) -> Activity {
+fn merge(replicas: impl Iterator<Item = ReplicaActivity>) -> Activity {
     let mut sessions = BTreeMap::<_, ActiveSession>::new();
     let mut refused = Vec::new();
     let mut cuts = Vec::new();
-    for activity in replicas {
+    let mut started = Vec::new();
+    let mut reports = Vec::new();
+    for ReplicaActivity { activity, plugins } in replicas {
+        started.extend(activity.started);
+        reports.extend(plugins);
         refused.extend(activity.refused);
         cuts.extend(activity.cuts);
         for mut entry in activity.sessions {
@@ -111,6 +135,16 @@ fn merge(replicas: impl Iterator<Item = Activity>) -> Activity {
         }
     }
 
+    // Of a session's reports, the last one stays in the map.
+    reports.sort_by_key(|(_, report)| report.issued_at);
+    let mut latest_reports: HashMap<_, _> = reports.into_iter().collect();
+    for entry in sessions.values_mut() {
+        let report = latest_reports.remove(&entry.session);
+        entry.plugin_version = report.map(|report| report.version);
+    }
+
+    started.sort_by(|a, b| b.cmp(a));
+
     refused.sort_by(|a, b| b.time.cmp(&a.time));
     refused.dedup_by(|a, b| (&a.user, &a.why) == (&b.user, &b.why));
 
@@ -123,5 +157,6 @@ fn merge(replicas: impl Iterator<Item = Activity>) -> Activity {
         refused,
         cuts,
         missing: Vec::new(),
+        started,
     }
 }

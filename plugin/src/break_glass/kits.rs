@@ -48,14 +48,16 @@ impl KitStore {
         path: Option<&Path>,
         terminal: &CeremonyTerminal,
     ) -> Result<Kit, BreakGlassError> {
-        self.select_best(path, |_| 0, terminal)
+        self.select_best(path, |_| 0, |_| Vec::new(), terminal)
     }
 
-    /// Like [`Self::select`], but considers only the stored kits with the highest rank.
+    /// Like [`Self::select`], but considers only the stored kits with the highest rank. If the user
+    /// must choose, `annotate` returns a further line for each kit.
     pub fn select_best<R: Ord>(
         &self,
         path: Option<&Path>,
         rank: impl Fn(&Kit) -> R,
+        annotate: impl FnOnce(&[Kit]) -> Vec<String>,
         terminal: &CeremonyTerminal,
     ) -> Result<Kit, BreakGlassError> {
         if let Some(path) = path {
@@ -75,8 +77,11 @@ impl KitStore {
 
         if kits.len() > 1 {
             terminal.say("Several kits are stored on this machine:");
+            let mut notes = annotate(&kits).into_iter();
             for (kit, number) in kits.iter().zip(1..) {
-                terminal.print_table(&[(&format!("{number}"), self.describe(kit))]);
+                let note = notes.next().map(|note| format!("\n{note}"));
+                let text = self.describe(kit) + &note.unwrap_or_default();
+                terminal.print_table(&[(&format!("{number}"), text)]);
             }
         }
         while kits.len() > 1 {

@@ -162,7 +162,7 @@ pub struct WhoArgs {
 pub enum WhoFormat {
     /// Human-readable text
     Text,
-    /// Text with each user's groups
+    /// Text with each user's groups, and the version that their plugin reports
     Wide,
     /// JSON
     Json,

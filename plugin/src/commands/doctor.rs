@@ -1,8 +1,8 @@
 //! `doctor`: diagnoses why the next command would fail, and prints a hint for each problem.
 //!
-//! It repairs nothing. Its side effects are a test entry in the keyring, which it deletes, and
-//! those of running kubectl, which may renew a credential. Every check has a timeout. Each
-//! submodule checks one topic.
+//! It repairs nothing, and starts no login. Its side effects are a test entry in the keyring, which
+//! it deletes, and perhaps the renewal of a credential. Every check has a timeout, and is skipped
+//! if its precondition has failed. Each submodule checks one topic.
 
 mod agent;
 mod break_glass;
@@ -10,6 +10,7 @@ mod gateway;
 mod issuers;
 mod kubeconfig;
 mod last_cut;
+mod refusal;
 mod renewal;
 mod text;
 mod unused;
@@ -160,10 +161,12 @@ async fn run_checks(
     };
 
     let trusted = issuers_to_check(&contexts, paths);
-    let mut results = vec![check_keyring(
+    let keyring = check_keyring(
         settings.store(paths),
         trusted.as_deref().unwrap_or_default(),
-    )];
+    );
+    let has_keyring_failed = keyring.state == CheckStatus::Failed;
+    let mut results = vec![keyring];
     if let Some(warning) = unused_store::warning(settings, paths) {
         results.push(CheckResult::warning(
             "file store",
@@ -175,6 +178,7 @@ async fn run_checks(
 
     let store = settings.store(paths).ok();
     let mut gateways = Vec::new();
+    let mut unreachable_issuers = Vec::new();
     match &trusted {
         Ok(trusted) => {
             let unused = UnusedIssuers::find(trusted, &contexts);
@@ -192,6 +196,7 @@ async fn run_checks(
             .await;
             results.extend(report.results);
             gateways = report.gateways;
+            unreachable_issuers = report.unreachable;
         }
         Err(error) => results.push(CheckResult::error("issuer", error)),
     }
@@ -213,6 +218,8 @@ async fn run_checks(
         sessions: &sessions,
         emergency_sessions: &emergency_sessions.open,
         store: store.as_ref(),
+        has_keyring_failed,
+        unreachable_issuers: &unreachable_issuers,
         certificate_gateways: &certificate_gateways,
         kubeconfig_flag: env.kubeconfig_flag.as_deref(),
         search_path: env.var("PATH").unwrap_or_default(),
@@ -222,7 +229,7 @@ async fn run_checks(
     // check needs the token's size.
     let kubeconfig_results = match kubeconfig_error {
         Some(error) => vec![CheckResult::error("kubeconfig", &error.into())],
-        None => kubeconfig::check(&contexts, &local_state).await,
+        None => kubeconfig::check(&contexts, &local_state, system).await,
     };
     let gateway_checks =
         for_each_cluster_up_to(MAX_HEAVY_CHECKS, &gateways, async |(issuer, gateway)| {

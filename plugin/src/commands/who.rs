@@ -16,9 +16,12 @@ use crate::kubernetes::kubectl::{self, Failure, KubectlError, Show};
 use crate::output::{print, table};
 
 const SESSION_HEADER: [&str; 5] = ["USER", "BY", "SINCE", "FROM", "OPEN"];
-const WIDE_SESSION_HEADER: [&str; 6] = ["USER", "BY", "SINCE", "FROM", "OPEN", "GROUPS"];
+const WIDE_SESSION_HEADER: [&str; 7] = ["USER", "BY", "SINCE", "FROM", "OPEN", "GROUPS", "PLUGIN"];
 const REFUSAL_HEADER: [&str; 4] = ["REFUSED", "WHEN", "FROM", "WHY"];
 const CUT_HEADER: [&str; 4] = ["CUT", "WHEN", "STREAM", "WHY"];
+
+const RESTART_NOTE: &str =
+    "a replica's restart closes its streams, and empties its part of this list";
 
 /// A user may be in a thousand groups, which would push the other rows off the screen.
 const MAX_SHOWN_GROUPS: usize = 20;
@@ -86,6 +89,13 @@ pub fn who(command: &WhoArgs, ui: &dyn Ui, out: &mut impl Write) -> Result<(), E
         ));
     }
 
+    if is_for_reading(command) && !users.started.is_empty() {
+        ui.say(&format!(
+            "kubectl-gatepass: {RESTART_NOTE}. The replicas started at {}",
+            Escaped(users.started.join(", "))
+        ));
+    }
+
     let is_empty = users.sessions.is_empty() && users.refused.is_empty() && users.cuts.is_empty();
     if let Some(user) = &command.user
         && is_empty
@@ -121,6 +131,10 @@ fn select(mut users: Activity, command: &WhoArgs) -> Activity {
     users
 }
 
+fn is_for_reading(command: &WhoArgs) -> bool {
+    matches!(command.output, WhoFormat::Text | WhoFormat::Wide)
+}
+
 fn shows_groups(command: &WhoArgs) -> bool {
     command.output == WhoFormat::Wide || command.user.is_some()
 }
@@ -150,7 +164,7 @@ fn session_cells(session: &ActiveSession) -> [String; 5] {
     ]
 }
 
-fn wide_session_cells(session: &ActiveSession) -> [String; 6] {
+fn wide_session_cells(session: &ActiveSession) -> [String; 7] {
     let groups = match session.groups.as_deref() {
         None => "(unknown)".into(),
         Some(groups) if groups.len() <= MAX_SHOWN_GROUPS => groups.join(", "),
@@ -160,8 +174,9 @@ fn wide_session_cells(session: &ActiveSession) -> [String; 6] {
         }
     };
 
+    let plugin = session.plugin_version.clone().unwrap_or_default();
     let [user, by, since, from, open] = session_cells(session);
-    [user, by, since, from, open, groups]
+    [user, by, since, from, open, groups, plugin]
 }
 
 fn refusal_cells(refusal: &Refused) -> [String; 4] {
@@ -197,6 +212,7 @@ mod tests {
         ActiveSession {
             user: user.into(),
             groups: Some((0..group_count).map(|n| format!("team-{n}")).collect()),
+            plugin_version: Some("0.11.0".into()),
             session: "s".into(),
             by: "kubectl".into(),
             since: TIME.into(),
@@ -210,7 +226,7 @@ mod tests {
     fn a_thousand_groups_leave_the_table_readable() {
         let rows = [0, 2, 1000].map(|count| wide_session_cells(&session(USERS[0], count)));
 
-        insta::assert_snapshot!("groups", tables::<6, 7>(WIDE_SESSION_HEADER, &rows));
+        insta::assert_snapshot!("groups", tables::<7, 8>(WIDE_SESSION_HEADER, &rows));
     }
 
     #[test]

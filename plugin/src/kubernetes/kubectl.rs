@@ -10,6 +10,7 @@ use std::time::Duration;
 
 pub(crate) use failure::Failure;
 use futures_util::future::join;
+use gatepass_client::config::settings::NO_LOGIN_VARIABLE;
 use gatepass_client::os::runtime::block_on;
 use gatepass_client::os::terminal::dialog::RELAY_VARIABLE;
 use gatepass_client::text::escape::Escaped;
@@ -45,6 +46,7 @@ pub(crate) enum Show {
     Messages,
     /// Like `Messages`, without the server's errors, which the caller expects.
     Login,
+    /// The user would not see a login's prompt, so none starts.
     Nothing,
 }
 
@@ -167,6 +169,9 @@ async fn send_request(
 ) -> Result<Vec<u8>, KubectlError> {
     let mut kubectl = command(connection, args);
     kubectl.env(nesting::request_variable(), "true");
+    if show == Show::Nothing {
+        kubectl.env(NO_LOGIN_VARIABLE, "true");
+    }
 
     let output = execute(&mut kubectl, show).await?;
     if !output.status.success() {

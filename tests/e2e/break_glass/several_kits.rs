@@ -8,6 +8,8 @@ use harness::net::pki::TestCa;
 use harness::system::process::write_atomically;
 use harness::system::terminal::Terminal;
 use harness::system::test_dirs::TestDirs;
+use harness::world::World;
+use serde_json::json;
 
 use crate::assertions::{assert_contains, unwrap_lines};
 use crate::deploy::manual::{BY_HAND_PAGE, block_with};
@@ -26,6 +28,31 @@ fn open_names_the_other_kit_if_no_route_is_ready() {
 
     let new_kit = format!("prod-{}.kit", new.kit().ca_id());
     open.expect_refused(&["Another kit on this machine", &new_kit, "the input ended"]);
+}
+
+#[test]
+fn open_says_which_kit_can_work_now() {
+    let world = World::behind_gateway(&DIRS, "readiness");
+    let machine = world.machine_via_gateway("alice");
+    machine.whoami();
+    let alice = Participant::on_machine(machine, "alice", KeyKind::X25519);
+    let bob = Participant::new(&world.dir, "bob", KeyKind::X25519);
+    let trusted = Quorum::create_by_holder(alice, vec![bob], &[]);
+    world.issuer.trust_kits(&json!([{"kit": trusted.file}]));
+    let alice = trusted.participant("alice");
+    let unreachable = Quorum::new(&world.dir.join("unreachable"));
+    install_kit(alice, &unreachable.file);
+
+    let assert_verdict = |quorum: &Quorum, verdict: &str| {
+        let choice = alice.run(&OPEN_ARGS).expect_refused(&["Several kits"]);
+        let expected = format!("CA ID {} {verdict}", quorum.kit().ca_id());
+        assert_contains(&unwrap_lines(&choice.stderr), &expected);
+    };
+    assert_verdict(&trusted, "Can work now, through here");
+    assert_verdict(&unreachable, "May not work now: ");
+
+    world.issuer.stop();
+    assert_verdict(&trusted, "Cannot work now: the gateway");
 }
 
 #[test]

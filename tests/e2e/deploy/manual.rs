@@ -11,9 +11,10 @@ use harness::system::markdown::code_blocks;
 use harness::system::panics::CheckedOutput as _;
 use harness::system::paths::{binary, control_plane, helm_versions, registry, root};
 use harness::system::process::{combined_output, install_script, until};
+use harness::system::releases;
 use harness::system::test_dirs::TestDirs;
 
-use super::release::start_registry;
+use super::release::{extract_chart, start_registry};
 
 static DIRS: TestDirs = TestDirs::new("manual");
 
@@ -169,6 +170,51 @@ fn source_chart_installs_upgrades_and_rolls_back() {
 
         run(&roll_back.replace("REVISION", "1"));
         assert!(!installed().contains("aws:"));
+        run(&block_with("docs/uninstalling.md", "helm uninstall"));
+        run("kubectl --namespace gatepass delete secret gatepass-keys");
+    }
+}
+
+#[test]
+#[ignore = "release: needs Helm and git history"]
+fn return_to_the_earlier_release_keeps_later_values() {
+    let dir = DIRS.dir("earlier");
+    let cluster = Cluster::start(&dir.join("cluster"));
+    symlink(root().join("deploy"), dir.join("deploy")).expect("the test directory is new");
+    fs::create_dir(dir.join("EARLIER")).expect("the test directory is new");
+    extract_chart(releases::previous(), &dir.join("EARLIER"));
+    let [save_values, upgrade, go_back] = ["helm get values", "deploy/chart", "EARLIER"]
+        .map(|text| block_with("docs/upgrades.md", text));
+
+    for helm in helm_versions() {
+        let run = |commands: &str| shell(&cluster, &helm, &dir, commands);
+        let set_image = |tag| {
+            run(&format!(
+                "sed -i 's/^image:.*/image: issuer:{tag}/' {VALUES_FILE}"
+            ))
+        };
+        write_quick_start_values(&dir);
+        let install = block_with("docs/quick-start.md", "helm install");
+        run(&install.replace("deploy/chart", "EARLIER/deploy/chart"));
+
+        // The upgrade adds a rule that refuses users, and a value that the earlier chart lacks.
+        set_image("later");
+        let values = "--set idp.requiredClaims.team=later-rule,strategy.type=RollingUpdate";
+        run(&upgrade.replace("--atomic", values));
+        let crds = run(&format!("kubectl get {CRDS} -o yaml"));
+
+        run(&save_values);
+        set_image("earlier");
+        let refusal = run(&format!("! ({go_back}) 2>&1"));
+        assert!(refusal.contains("strategy"), "{refusal}");
+        run(&format!("sed -i '/^strategy:/,+1d' {VALUES_FILE}"));
+        run(&go_back);
+
+        let objects = run("kubectl --namespace gatepass get deployment,configmap gatepass -o yaml");
+        for expected in ["issuer:earlier", "later-rule"] {
+            assert!(objects.contains(expected), "{expected}: {objects}");
+        }
+        assert_eq!(run(&format!("kubectl get {CRDS} -o yaml")), crds);
         run(&block_with("docs/uninstalling.md", "helm uninstall"));
         run("kubectl --namespace gatepass delete secret gatepass-keys");
     }

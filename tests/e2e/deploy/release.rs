@@ -22,7 +22,7 @@ const CHECK_COMMAND: &str =
     "exec deploy/gatepass -- /gatepass-issuer check --config /etc/gatepass/issuer.yaml";
 
 /// Extracts the chart of a commit into `dir`, and returns its path.
-fn extract_chart(commit: &str, dir: &Path) -> PathBuf {
+pub(super) fn extract_chart(commit: &str, dir: &Path) -> PathBuf {
     let script = r#"git -c safe.directory="$PWD" archive "$0" deploy/chart | tar -xC "$1""#;
     let mut extract = Command::new("bash");
     extract

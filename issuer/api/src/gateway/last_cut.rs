@@ -25,4 +25,8 @@ pub struct LastCutResponse {
     /// responded remembers one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cut: Option<Cut>,
+    /// When each replica started, newest first. A replica remembers no earlier cut, not even those
+    /// of its own restart.
+    #[serde(default)]
+    pub started: Vec<String>,
 }

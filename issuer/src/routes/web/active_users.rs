@@ -67,7 +67,7 @@ pub(super) async fn show(browser: BrowserRequest) -> Result<Response, EarlyRespo
     }
 
     Ok(
-        Json(replicas::cluster_activity(&browser.gateway, browser.cluster(), browser.now()).await)
+        Json(replicas::cluster_activity(&browser.app, &browser.gateway, browser.cluster()).await)
             .into_response(),
     )
 }
@@ -222,7 +222,7 @@ async fn read_lists(browser: &BrowserRequest, filter: &Filter) -> Result<Lists, 
     );
 
     Ok(Lists {
-        activity: replicas::cluster_activity(&browser.gateway, browser.cluster(), browser.now())
+        activity: replicas::cluster_activity(&browser.app, &browser.gateway, browser.cluster())
             .await,
         blocks,
         may_revoke,

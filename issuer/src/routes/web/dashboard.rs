@@ -194,7 +194,7 @@ async fn has_shell(browser: &BrowserRequest) -> bool {
         return false;
     };
     let activity =
-        replicas::cluster_activity(&browser.gateway, browser.cluster(), browser.now()).await;
+        replicas::cluster_activity(&browser.app, &browser.gateway, browser.cluster()).await;
     activity
         .sessions
         .iter()

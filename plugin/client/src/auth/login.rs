@@ -98,7 +98,7 @@ pub fn total_timeout(settings: &Settings) -> Duration {
 
 /// Whether the request is a side effect of something else, and so must not start a login.
 pub fn is_unwanted(settings: &Settings) -> bool {
-    settings.is_version_probe || is_completing()
+    settings.is_version_probe || settings.forbids_login || is_completing()
 }
 
 /// Tolerated clock skew between the issuer, the identity provider and this machine.

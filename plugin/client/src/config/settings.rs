@@ -242,6 +242,9 @@ impl TargetOptions {
 }
 
 /// The merged settings of one command. They do not change after they are built.
+/// Set for a kubectl that the plugin runs for a check, whose messages the user does not see.
+pub const NO_LOGIN_VARIABLE: &str = "KUBECTL_GATEPASS_NO_LOGIN";
+
 #[derive(Debug)]
 pub struct Settings {
     pub issuer: Option<IssuerUrl>,
@@ -263,6 +266,8 @@ pub struct Settings {
     /// Whether kuberlr, Rancher Desktop's kubectl, is asking for the cluster's version. It does so
     /// before every command, even `kubectl gatepass logout`.
     pub is_version_probe: bool,
+    /// See [`NO_LOGIN_VARIABLE`].
+    pub forbids_login: bool,
     /// Whether a browser can open on this machine.
     pub has_browser: bool,
     /// The `BROWSER` variable. Ignored on Windows.
@@ -285,6 +290,7 @@ impl Default for Settings {
             caches_credentials: true,
             in_ci: false,
             is_version_probe: false,
+            forbids_login: false,
             has_browser: false,
             browser: None,
             bus_variables: BusVariables::default(),
@@ -389,6 +395,7 @@ impl Settings {
             workload,
             in_ci,
             is_version_probe: env.var("KUBERLR_RESOLVING_VERSION").is_some(),
+            forbids_login: env.var(NO_LOGIN_VARIABLE).is_some(),
             has_browser: file.browser_command.is_some() || has_desktop(env),
             browser: browser.map(str::to_owned),
             bus_variables: BusVariables {

@@ -116,8 +116,9 @@ impl<'a> BindingCheck<'a> {
             Err(Error::LoginRequired { .. }) => {
                 Ok(Binding::NotChecked("you are not logged in".into()))
             }
-            Err(error)
-                if !invocation.is_direct() && says_revocations_are_stale(&error.to_string()) =>
+            // A gateway in this state refuses emergency sessions too.
+            Err(Error::Issuer(error))
+                if !invocation.is_direct() && error.code() == Some(&Code::RevocationViewStale) =>
             {
                 Err(unavailable(&error))
             }
@@ -162,11 +163,6 @@ async fn check_with_kubectl(context: &str) -> Result<Binding, Obstacle> {
             ))),
         },
     }
-}
-
-/// A gateway in this state refuses emergency sessions too.
-fn says_revocations_are_stale(message: &str) -> bool {
-    message.contains(&Code::RevocationViewStale.to_string())
 }
 
 fn unavailable(error: &dyn std::error::Error) -> Obstacle {

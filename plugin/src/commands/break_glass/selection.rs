@@ -1,10 +1,14 @@
 //! Selects the kit and the kubeconfig contexts for a ceremony. This uses neither the keyring nor
 //! the identity provider, and ignores unreadable state, because none of them may block access.
 
+use std::time::Duration;
+
 use gatepass_break_glass::kit::Kit;
 use gatepass_client::config::trusted_issuers::TrustedIssuersFile;
 use gatepass_client::error::Error;
+use gatepass_client::os::runtime::block_on;
 use gatepass_client::text::escape::Escaped;
+use tokio::time::timeout;
 
 use super::BreakGlassContext;
 use crate::break_glass::error::BreakGlassError;
@@ -13,7 +17,12 @@ use crate::cli::ConnectionArgs;
 use crate::cli::break_glass::{CeremonyArgs, ClusterArgs};
 use crate::fleet::contexts::{self, FleetContext};
 use crate::kubernetes::kubeconfig::Config;
+use crate::parallel::for_each_cluster;
 use crate::readiness::selection::{Selection, has_server, matches};
+use crate::readiness::targets::{KitTarget, KitTargets};
+
+/// How long silent servers may delay the choice of a kit. The chosen kit is probed again.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) fn select(
     args: &CeremonyArgs,
@@ -72,8 +81,9 @@ fn select_kit(
     ctx: &BreakGlassContext<'_>,
 ) -> Result<Kit, BreakGlassError> {
     let kits = KitStore::new(ctx.paths);
+    let annotate = |candidates: &[Kit]| describe_readiness(candidates, clusters, selection, ctx);
     if !clusters.is_set() {
-        return kits.select(args.kit.as_deref(), &ctx.terminal);
+        return kits.select_best(args.kit.as_deref(), |_| 0, annotate, &ctx.terminal);
     }
 
     let named = selection
@@ -92,7 +102,53 @@ fn select_kit(
             .is_some_and(|(context, server)| has_server(context, server));
         (is_own && is_direct, kit.payload().fleet, is_own, may_be_own)
     };
-    kits.select_best(args.kit.as_deref(), rank, &ctx.terminal)
+    kits.select_best(args.kit.as_deref(), rank, annotate, &ctx.terminal)
+}
+
+/// Says for each kit whether it would give access now.
+fn describe_readiness(
+    kits: &[Kit],
+    clusters: &ClusterArgs,
+    selection: &Selection,
+    ctx: &BreakGlassContext<'_>,
+) -> Vec<String> {
+    let has_fleet_kit = kits.iter().any(|kit| kit.payload().fleet);
+    let fleet = has_fleet_kit.then(|| select_fleet(clusters, ctx));
+
+    let describe = async |kit: &Kit| {
+        let selection = match &fleet {
+            Some(Ok(fleet)) if kit.payload().fleet => fleet,
+            Some(Err(error)) if kit.payload().fleet => return format!("Not tested: {error}"),
+            _ => selection,
+        };
+
+        // Silent routes are abandoned a second earlier, once another route has accepted the kit.
+        let limit = PROBE_TIMEOUT.saturating_sub(Duration::from_secs(1));
+        let probe = KitTargets::probe_within(Some(limit), kit, "KIT", selection);
+        match timeout(PROBE_TIMEOUT, probe).await {
+            Ok(targets) => readiness(&targets),
+            Err(_) => format!("May not work now: no response within {PROBE_TIMEOUT:?}"),
+        }
+    };
+    block_on(for_each_cluster(kits, describe)).unwrap_or_default()
+}
+
+fn readiness(targets: &KitTargets<'_>) -> String {
+    let ready = targets.all.iter().filter(|target| target.accepts());
+    let names: Vec<_> = ready.map(|target| target.name).collect();
+    if !names.is_empty() {
+        return format!("Can work now, through {}", Escaped(names.join(", ")));
+    }
+
+    let verdict = if targets.is_blocked() {
+        "Cannot work now"
+    } else {
+        "May not work now"
+    };
+    match targets.all.iter().find_map(KitTarget::problem) {
+        Some(problem) => format!("{verdict}: {}", problem.reason),
+        None => verdict.into(),
+    }
 }
 
 fn select_fleet(args: &ClusterArgs, ctx: &BreakGlassContext<'_>) -> Result<Selection, Error> {

@@ -41,6 +41,8 @@ pub(super) struct IssuerChecks<'a> {
     pub(super) results: Vec<CheckResult>,
     /// The reachable issuers that report a gateway.
     pub(super) gateways: Vec<(&'a TrustedIssuer, Authentication)>,
+    /// The URL of each issuer that did not respond, and the route that was tried.
+    pub(super) unreachable: Vec<(&'a str, Option<Route>)>,
 }
 
 /// The parts of an issuer's discovery response that other checks use.
@@ -69,6 +71,7 @@ pub(super) async fn check<'a>(
                 SETUP_HINT,
             )],
             gateways: Vec::new(),
+            unreachable: Vec::new(),
         };
     }
 
@@ -87,6 +90,13 @@ pub(super) async fn check<'a>(
     .await;
 
     let (mut results, responses): (Vec<_>, Vec<_>) = issuers.into_iter().unzip();
+    let mut unreachable = Vec::new();
+    for ((issuer, result), response) in trusted.iter().zip(&results).zip(&responses) {
+        if response.is_none() && result.state == CheckStatus::Failed {
+            unreachable.push((issuer.url.as_str(), contexts.route_to(&issuer.url).cloned()));
+        }
+    }
+
     for issuer in trusted {
         if let Some(warning) = ca_expiry::warning(issuer, clock.now()) {
             results.push(CheckResult::warning("issuer", warning, ca_expiry::HINT));
@@ -115,7 +125,11 @@ pub(super) async fn check<'a>(
         .flatten()
         .filter_map(|response| Some((response.issuer, response.gateway?)))
         .collect();
-    IssuerChecks { results, gateways }
+    IssuerChecks {
+        results,
+        gateways,
+        unreachable,
+    }
 }
 
 /// This is only a note, because the issuer may never switch to that CA.

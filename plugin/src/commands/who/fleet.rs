@@ -5,10 +5,12 @@ use std::io::{self, Write};
 use gatepass_api::path;
 use gatepass_api::people::Activity;
 use gatepass_client::error::Error;
+use gatepass_client::os::terminal::Ui;
+use gatepass_client::text::escape::Escaped;
 
 use super::{
-    CUT_HEADER, REFUSAL_HEADER, SESSION_HEADER, WIDE_SESSION_HEADER, cut_cells, further_table,
-    refusal_cells, select, session_cells, shows_groups, wide_session_cells,
+    CUT_HEADER, REFUSAL_HEADER, RESTART_NOTE, SESSION_HEADER, WIDE_SESSION_HEADER, cut_cells,
+    further_table, refusal_cells, select, session_cells, shows_groups, wide_session_cells,
 };
 use crate::cli::WhoArgs;
 use crate::command_line::CommandLine;
@@ -29,8 +31,24 @@ pub fn who(command: &WhoArgs, system: &System<'_>, out: &mut impl Write) -> Resu
         results,
     );
     receipt.print(system.ui, out, |rows, out| {
+        note_start_times(rows, system.ui);
         print_user_tables(rows, command, out)
     })
+}
+
+fn note_start_times(rows: &[Row<Activity>], ui: &dyn Ui) {
+    let line = |row: &Row<Activity>| {
+        let started = &row.reply.details.as_ref()?.started;
+        let times = Escaped(started.join(", "));
+        (!started.is_empty()).then(|| format!("\n  {}: {times}", Escaped(&row.cluster)))
+    };
+
+    let lines: String = rows.iter().filter_map(line).collect();
+    if !lines.is_empty() {
+        ui.say(&format!(
+            "kubectl-gatepass: {RESTART_NOTE}. The replicas started at these times:{lines}"
+        ));
+    }
 }
 
 async fn list_users(api: &Api, command: &WhoArgs) -> Result<Reply<Activity>, ApiError> {
@@ -60,7 +78,7 @@ fn print_user_tables(
     let sessions = items_by_cluster(rows, |users| &users.sessions);
     if shows_groups(command) {
         let cells = sessions.map(|(cluster, it)| prepend(cluster, wide_session_cells(it)));
-        table::<7>(prepend("CLUSTER", WIDE_SESSION_HEADER), cells, out)?;
+        table::<8>(prepend("CLUSTER", WIDE_SESSION_HEADER), cells, out)?;
     } else {
         let cells = sessions.map(|(cluster, it)| prepend(cluster, session_cells(it)));
         table::<6>(prepend("CLUSTER", SESSION_HEADER), cells, out)?;

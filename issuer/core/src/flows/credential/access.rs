@@ -77,9 +77,20 @@ impl AccessDenied {
         "revocations-unavailable",
     ];
 
-    /// The reason without the program's name, which revocations include for the API server's
-    /// messages.
+    /// For a reader who asks later. A block may have followed a revocation by then, so this does not
+    /// suggest a login after one.
     pub fn reason(&self) -> String {
+        let mut denied = self.clone();
+        if let Self::Revoked { reason, .. } = &mut denied
+            && let DenyReason::Revoked { suggests_login, .. } = reason
+        {
+            *suggests_login = false;
+        }
+        denied.without_prefix()
+    }
+
+    /// Revocations include the program's name, for the API server's messages.
+    fn without_prefix(&self) -> String {
         self.to_string()
             .trim_start_matches(MESSAGE_PREFIX)
             .to_owned()
@@ -92,7 +103,7 @@ impl AccessDenied {
                 "Check its effect before you repeat it"
             }
             Self::NotRenewed => "To find the cause, run `kubectl gatepass doctor`",
-            _ => return self.reason(),
+            _ => return self.without_prefix(),
         };
         format!("{self}. A command may have run in part. {next_step}")
     }

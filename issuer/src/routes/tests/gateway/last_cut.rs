@@ -85,7 +85,8 @@ async fn another_account_with_the_same_name_sees_no_cut() {
     let (mut claims, key) = other_login(900);
     claims["sub"] = "subject-2".into();
 
-    assert_eq!(ask(&fixture, &claims, &key).await, (200, json!({})));
+    let only_the_start = json!({"started": [NOW.to_rfc3339()]});
+    assert_eq!(ask(&fixture, &claims, &key).await, (200, only_the_start));
 }
 
 #[tokio::test]
@@ -99,12 +100,13 @@ async fn id_token_without_its_key_is_refused() {
 }
 
 #[tokio::test]
-async fn only_a_replica_may_name_an_account() {
+async fn only_a_replica_may_ask_one_replica() {
     let (fixture, _) = cut_stream().await;
     let subject_id = gatepass_core::token::ids::subject_id(ISSUER, "subject-1");
     let query = json!({"subjectId": subject_id, "latestLogin": NOW});
 
-    let (status, _) = fixture.post("/v1/last-cut/here", &[], &query).await;
-
-    assert_eq!(status, 403);
+    for path in ["/v1/last-cut/here", "/v1/started/here"] {
+        let (status, _) = fixture.post(path, &[], &query).await;
+        assert_eq!(status, 403, "{path}");
+    }
 }

@@ -58,6 +58,7 @@ mod tests {
     #[test]
     fn escapes_every_field() {
         let session = |user| ActiveSession {
+            plugin_version: None,
             user,
             groups: Some(vec!["<i>".into()]),
             session: "<i>".into(),

@@ -1,0 +1,222 @@
+//! `doctor` explains each kind of cut that the manual lists, and its advice works.
+
+use harness::client::machine::{Machine, kubeconfig};
+use harness::operator::Operator;
+use harness::signers::pkcs11::Pkcs11Token;
+use harness::system::process::{send_signal, until};
+use harness::system::test_dirs::TestDirs;
+use harness::world::World;
+use serde_json::{Value, json};
+
+use super::last_cut::{doctor, start_watch};
+use super::renewal::{allow_watches, background_process, kill};
+
+static DIRS: TestDirs = TestDirs::new("cuts");
+
+type Step<'a> = &'a dyn Fn(&Machine);
+
+struct Kind<'a> {
+    user: &'static str,
+    /// What `doctor`'s first line that is not `ok` must say.
+    cause: &'a str,
+    cut: Step<'a>,
+    /// What the user or the platform team must do besides running the suggested command.
+    repair: Step<'a>,
+}
+
+const NOTHING: Step<'static> = &|_| {};
+
+fn log_in(user: &Machine) {
+    user.gatepass(&["login"]).expect_ok();
+}
+
+fn new_user(world: &World, name: &'static str) -> Machine {
+    let groups = json!({"groups": ["cut-staff", "cut-oncall"]});
+    world.idp.set_user(name, &groups);
+    allow_watches(&world.cluster, name);
+
+    let user = match name {
+        "keyring-locked" => world.machine(name),
+        _ => world.machine_without_desktop(name),
+    };
+    user.write_kubeconfig(&kubeconfig(vec![world.issuer.gateway_entry("here")]));
+    user
+}
+
+/// Runs each command that a line suggests.
+fn follow_advice(user: &Machine, report: &[Value]) {
+    for advice in report.iter().filter_map(|line| line["next"].as_str()) {
+        if let Some((_, command)) = advice.split_once("run: kubectl ") {
+            user.kubectl(&Vec::from_iter(command.split(' ')))
+                .expect_ok();
+        }
+    }
+}
+
+#[test]
+#[ignore = "tools: needs a PKCS#11 token, and two minutes of real time"]
+fn doctor_names_the_cause_of_each_kind_of_cut() {
+    let mut world = World::with_clock(&DIRS, "kinds", -3600);
+    let early_riser = new_user(&world, "session-expired");
+    early_riser.get_credential(&world.issuer).expect_ok();
+
+    world.issuer.shut_down();
+    world.clock.as_ref().expect("a fake clock").set(0);
+    world.issuer.edit(|config| {
+        config["gateway"] = json!({"streams": {"renewalGrace": "30s"}});
+        config["certificate"]["ttl"] = "1m".into();
+        config["authentication"]["jwt"][0]["maxTokenAge"] = "1m".into();
+        config["limits"]["shutdownTimeout"] = "1s".into();
+    });
+    world.issuer.start_again();
+
+    cut_and_explain(&world, early_riser);
+
+    let user = new_user(&world, "restarted");
+    let mut watch = start_watch(&world, &user);
+    world.issuer.restart();
+    until("the watch has ended", || watch.exit_status());
+
+    let report = doctor(&user);
+    assert!(
+        report.iter().all(|line| line["state"] == "ok"),
+        "{report:#?}"
+    );
+    assert!(
+        json!(report).to_string().contains("A restart"),
+        "{report:#?}"
+    );
+    user.whoami();
+}
+
+fn cut_and_explain(world: &World, early_riser: Machine) {
+    let operator = Operator::new(world);
+    let operate = |args: &[&str]| drop(operator.run(args).expect_ok());
+    let card = Pkcs11Token::softhsm(&world.dir.join("card"));
+    let signal_process = |signal: &str, user: &Machine| {
+        for pid in user.renewal_pids() {
+            send_signal(signal, &pid);
+        }
+    };
+    let idp = &world.idp;
+
+    let kinds = [
+        Kind {
+            user: "session-expired",
+            cause: "session has expired",
+            cut: &|_| (world.issuer).edit(|config| config["session"]["maxAge"] = "30m".into()),
+            repair: NOTHING,
+        },
+        Kind {
+            user: "logged-out",
+            cause: "you are not logged in",
+            cut: &|user| drop(user.gatepass(&["logout"]).expect_ok()),
+            repair: NOTHING,
+        },
+        Kind {
+            user: "revoked",
+            cause: "access was revoked: lost laptop",
+            cut: &|_| operate(&["revoke", "--user=revoked", "--reason=lost laptop"]),
+            repair: NOTHING,
+        },
+        Kind {
+            user: "blocked",
+            cause: "access was revoked: on leave",
+            cut: &|_| operate(&["revoke", "--user=blocked", "--block", "--reason=on leave"]),
+            repair: &|_| operate(&["unrevoke", "--user=blocked"]),
+        },
+        Kind {
+            user: "group-lost",
+            cause: "your groups or username have changed",
+            cut: &|_| idp.set_user("group-lost", &json!({"groups": ["cut-staff"]})),
+            repair: NOTHING,
+        },
+        Kind {
+            user: "disabled",
+            cause: "your session at the identity provider has ended",
+            cut: &|_| idp.set(&json!({"disabled": ["disabled"]})),
+            repair: &|_| idp.set(&json!({"disabled": []})),
+        },
+        Kind {
+            user: "no-refresh-token",
+            cause: "returned no refresh token",
+            cut: NOTHING,
+            repair: NOTHING,
+        },
+        Kind {
+            user: "asleep",
+            cause: "its machine was asleep",
+            cut: &|user| signal_process("STOP", user),
+            repair: &|user| signal_process("CONT", user),
+        },
+        Kind {
+            user: "container-ended",
+            cause: "its background process was stopped",
+            cut: &|user| kill(background_process(user)),
+            repair: NOTHING,
+        },
+        Kind {
+            user: "keyring-locked",
+            cause: "the keyring is locked",
+            cut: &Machine::lock_keyring,
+            repair: &|user| user.signal_keyring("TERM"),
+        },
+        Kind {
+            user: "key-unplugged",
+            cause: "did not sign",
+            cut: &|_| drop(card.shell("mv tokens away")),
+            repair: &|_| drop(card.shell("mv away tokens; ssh-add -e $MODULE; ssh-add -s $MODULE")),
+        },
+        Kind {
+            user: "account-switched",
+            cause: "you logged in with another account",
+            cut: &|user| {
+                user.set_browser_user("alice");
+                log_in(user);
+            },
+            repair: NOTHING,
+        },
+        Kind {
+            user: "not-taken-over",
+            cause: "that login has expired or was replaced",
+            cut: &|user| {
+                idp.revoke("not-taken-over");
+                log_in(user);
+            },
+            repair: NOTHING,
+        },
+    ];
+
+    let mut early_riser = Some(early_riser);
+    let watches = kinds.each_ref().map(|kind| {
+        let user = (early_riser.take()).unwrap_or_else(|| new_user(world, kind.user));
+        if kind.user == "key-unplugged" {
+            card.use_as_session_key(&user);
+        }
+        idp.set(&json!({"askedOffline": kind.user == "no-refresh-token"}));
+
+        let watch = start_watch(world, &user);
+        if kind.user != "no-refresh-token" {
+            background_process(&user);
+        }
+        (kind.cut)(&user);
+        (user, watch)
+    });
+
+    for (kind, (user, mut watch)) in kinds.iter().zip(watches) {
+        until(&format!("{}'s watch ends", kind.user), || {
+            watch.exit_status()
+        });
+
+        let report = doctor(&user);
+        let first = report.iter().find(|line| line["state"] != "ok");
+        let names_cause = first.is_some_and(|line| line.to_string().contains(kind.cause));
+        assert!(names_cause, "{}: {report:#?}", kind.user);
+
+        (kind.repair)(&user);
+        follow_advice(&user, &report);
+        until(&format!("{} has access", kind.user), || {
+            user.kubectl(&["auth", "whoami"]).ok
+        });
+    }
+}
