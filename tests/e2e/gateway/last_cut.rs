@@ -1,7 +1,8 @@
 //! `doctor` and `who` say why the gateway closed a stream, also if another replica closed it.
 
-use harness::client::machine::{Machine, RunningCommand};
+use harness::client::machine::{Machine, RunningCommand, kubeconfig};
 use harness::operator::Operator;
+use harness::system::clock::Clock;
 use harness::system::paths::released;
 use harness::system::process::until;
 use harness::system::test_dirs::TestDirs;
@@ -133,13 +134,17 @@ fn doctor_advises_a_login_only_if_one_helps() {
 #[test]
 fn doctor_says_why_a_login_is_needed_and_starts_none() {
     let world = World::behind_gateway(&DIRS, "ended");
-    // Every renewal needs a refresh.
-    world.idp.set(&json!({"ttl": {"IdToken": 60}}));
-    let edna = administrator(&world, "edna");
+    world.idp.set(&json!({"ttl": {"IdToken": 120}}));
+    world.idp.set_user("edna", &json!({}));
+    let clock = Clock::new(&world.dir, 0);
+    let edna = Machine::without_desktop(&world.dir.join("edna"), "edna", &world.idp, Some(&clock));
+    edna.trust_issuer(&world.issuer);
+    edna.write_kubeconfig(&kubeconfig(vec![world.issuer.gateway_entry("here")]));
     edna.configure(|config| config["browserWithoutTerminal"] = true.into());
     edna.whoami();
     world.idp.set(&json!({"disabled": ["edna"]}));
     edna.forget_credential();
+    clock.set(125);
 
     let line = doctor_line(&edna, "kubeconfig")
         .expect("a line")
