@@ -97,6 +97,9 @@ gateway:
     requireRenewal: true
     # How long a stream outlives its session's newest credential, from 30s to 1h. A change replaces the pods.
     renewalGrace: 2m
+    # How long a replica that is being replaced or evicted keeps its shells and port forwards open, such as 2h, and at most 12h. A node's
+    # drain then waits for as long. By default, they close after 30 seconds. See docs/upgrades.md. A change replaces the pods.
+    drainTimeout: ""
 
 # Direct mode: kubectl connects to the API server at this URL instead of the gateway. Requires API server flags. See docs/direct-mode.md.
 # A change replaces the pods.

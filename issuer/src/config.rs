@@ -31,6 +31,7 @@ pub mod reload;
 pub(crate) mod sections;
 pub mod serving_chain;
 pub(crate) mod serving_key;
+pub(crate) mod stream_policy;
 mod values;
 
 pub use build::{RuntimeConfig, ServingValidity, Webhooks};

@@ -7,7 +7,6 @@
 //! is terminating, is not ready or cannot read the Secret may still serve requests.
 
 mod migration;
-mod pod;
 mod snapshot;
 
 use std::path::PathBuf;
@@ -23,7 +22,6 @@ use kube::Config;
 use kube::api::{Api, ListParams, ResourceExt as _};
 use kube::config::InClusterError;
 use migration::MigrationError;
-use pod::{Pod, may_be_running};
 use snapshot::Snapshot;
 use tokio::time::{Instant, sleep};
 
@@ -35,6 +33,7 @@ use crate::ca::keys::{GenerateError, generate_key_set};
 use crate::config::active::SharedConfig;
 use crate::config::sections::key_rotation::{LoadedKeys, Unsupported};
 use crate::kubernetes::in_cluster;
+use crate::kubernetes::pod::{self, Pod, may_be_running};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -44,7 +43,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 const VARIABLES: [&str; 3] = [
     "GATEPASS_KEYS_SECRET",
     "GATEPASS_POD_SELECTOR",
-    "GATEPASS_POD_NAME",
+    pod::NAME_VARIABLE,
 ];
 
 /// Why a rotation cannot start, or has not advanced.
@@ -277,7 +276,7 @@ impl Installation {
     }
 
     /// Does this replica's part of every rotation. Never returns.
-    pub(crate) async fn rotate_forever(self, config: SharedConfig, clock: Clock) {
+    pub(crate) async fn rotate_forever(&self, config: &SharedConfig, clock: &Clock) {
         let mut quiet_since = Instant::now();
         loop {
             sleep(POLL_INTERVAL).await;
@@ -291,6 +290,30 @@ impl Installation {
                 Err(_) => {}
             }
         }
+    }
+
+    /// For a draining replica: reports its keys, so that it delays no rotation. It takes no step,
+    /// because its schedule may be outdated. Never returns.
+    pub(crate) async fn report_forever(&self, config: &SharedConfig) {
+        loop {
+            sleep(POLL_INTERVAL).await;
+            // The other replicas log the delay if this keeps failing.
+            let _failed = self.report(&config.load_full().keys).await;
+        }
+    }
+
+    async fn report(&self, loaded: &LoadedKeys) -> Result<(), RotationError> {
+        if !loaded.rotation.step.waits_for_replicas() {
+            return Ok(());
+        }
+
+        let mut snapshot = self.read().await?;
+        let is_current = loaded.fingerprint.as_ref() == Ok(&snapshot.fingerprint);
+        if is_current && !snapshot.is_loaded_by(&self.own_pod) {
+            snapshot.report(&self.own_pod);
+            secret::replace(&self.secrets, &snapshot.secret).await?;
+        }
+        Ok(())
     }
 
     /// Reports the keys that this replica has loaded, and takes the next step if it is due. Makes

@@ -11,6 +11,7 @@
 //! | module | contents |
 //! |---|---|
 //! | [`commands`], [`cli`] | `serve`, `init`, `check` and the other subcommands; their arguments |
+//! | `drain` | keeps shells and port forwards open while a replica stops |
 //! | [`routes`] | the issuer's HTTP API, the webhooks for API servers, and the web pages |
 //! | [`app`] | the state that the routes share, and the part of it that the gateway gets |
 //! | [`notifications`] | messages to a webhook about role requests and break-glass use |
@@ -32,6 +33,7 @@ pub mod cli;
 pub mod commands;
 pub mod config;
 mod detached;
+mod drain;
 pub mod key_rotation;
 pub mod kubernetes;
 pub mod notifications;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use axum::body::{Body, Bytes};
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{Request, StatusCode};
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use gatepass_api::Problem;
 use gatepass_core::cluster::Replicas;
 use gatepass_transport::api_server::{self, ApiServer};
@@ -52,7 +52,7 @@ enum Peer {
 pub(crate) struct Responses<T> {
     /// By replica ID, without this replica.
     pub(crate) others: BTreeMap<u64, T>,
-    /// An error for each name or address that failed.
+    /// An error for each name or address of `listen.replicas` that failed.
     pub(crate) missing: Vec<String>,
 }
 
@@ -63,7 +63,12 @@ impl Peers {
         replicas: &Replicas,
         request: &Request<Bytes>,
     ) -> Responses<T> {
-        let (addresses, mut missing) = self.resolver.resolve_all(&replicas.addresses).await;
+        let ((serving, mut missing), (draining, _)) = join(
+            self.resolver.resolve_all(&replicas.addresses),
+            self.resolver.resolve_all(&replicas.draining_addresses),
+        )
+        .await;
+        let addresses = &serving | &draining;
         self.forget_all_but(&addresses);
 
         let calls = addresses
@@ -75,6 +80,9 @@ impl Peers {
         for (address, outcome) in addresses.iter().zip(outcomes) {
             match outcome {
                 Ok(response) => others.extend(response),
+                // The replica has probably exited, or has not started yet. If it is draining, its
+                // streams survive this, because a client presents its token again in time.
+                Err(_) if !serving.contains(address) => {}
                 Err(error) => missing.push(format!("{address}: {}", https::root_cause(&*error))),
             }
         }

@@ -11,6 +11,7 @@ mod body;
 mod break_glass;
 mod certificates;
 mod cluster;
+mod drain;
 mod health;
 mod last_cut;
 mod logout;
@@ -31,6 +32,7 @@ use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Router};
+pub(crate) use drain::{draining_router, query_stream_policies};
 use futures_util::FutureExt as _;
 use futures_util::future::Either;
 use gatepass_api::{Code, path};
@@ -65,18 +67,17 @@ pub fn router(app: Arc<App>, gateway: Option<Arc<Gateway>>) -> Router {
                 gatepass_api::gateway::renewal::PATH,
                 post(renewals::renew_everywhere),
             )
-            .route(renewals::LOCAL_PATH, post(renewals::renew_locally))
             .route(
                 gatepass_api::gateway::last_cut::PATH,
                 post(last_cut::find_everywhere),
             )
-            .route(last_cut::LOCAL_PATH, post(last_cut::find_locally))
-            .route(last_cut::STARTED_PATH, post(last_cut::start_time))
+            .route(drain::POLICY_PATH, post(drain::stream_policy))
             .route(
                 path::BREAK_GLASS_EVIDENCE,
                 post(break_glass::record_evidence)
                     .layer(Extension(break_glass::Recorded::default())),
             )
+            .merge(replica_routes())
             .merge(web::routes())
             .layer(Extension(Arc::clone(gateway))),
         None => routes,
@@ -98,6 +99,16 @@ pub fn router(app: Arc<App>, gateway: Option<Arc<Gateway>>) -> Router {
         };
         response.map(Ok)
     }))
+}
+
+/// The routes with which other replicas reach this one's open requests, also while it drains. They
+/// require the gateway as a request extension.
+fn replica_routes() -> Router<Arc<App>> {
+    Router::new()
+        .route(renewals::LOCAL_PATH, post(renewals::renew_locally))
+        .route(replicas::PATH, get(replicas::local_activity))
+        .route(last_cut::LOCAL_PATH, post(last_cut::find_locally))
+        .route(last_cut::STARTED_PATH, post(last_cut::start_time))
 }
 
 /// Whether a user has opened an address in a browser without a credential, as after mistyping that of

@@ -6,6 +6,7 @@ mod config_values;
 mod day;
 mod demo;
 mod direct_mode;
+mod drain;
 mod eks;
 mod gke;
 pub(crate) mod helm;

@@ -1,5 +1,6 @@
 //! Features that need running pods, such as exec, logs and pod certificates.
 
+mod drain;
 mod mutual_tls;
 mod notifications;
 mod proxies;

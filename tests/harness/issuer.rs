@@ -494,6 +494,11 @@ impl Replica {
             .restart(open_for_append(&self.audit_file).into());
     }
 
+    /// Returns `None` while the replica runs.
+    pub fn exit_status(&mut self) -> Option<ExitStatus> {
+        self.server.process.exit_status()
+    }
+
     /// Shuts the replica down and waits for it to exit.
     pub fn stop(mut self) -> ExitStatus {
         self.server.process.stop()

@@ -55,6 +55,12 @@
 {{- end }}
 {{- end }}
 
+{{- define "gatepass.checkDrain" -}}
+{{- if eq (toString (.Values.strategy).type) "Recreate" }}
+{{- fail "gateway.streams.drainTimeout does not work with the strategy Recreate, because a draining pod needs a new one beside it: remove one of the two values" }}
+{{- end }}
+{{- end }}
+
 {{- define "gatepass.checkNotifications" -}}
 {{- with .Values.notifications }}
 {{- if not (regexMatch "^[a-z0-9.-]*$" (.secret | default "")) }}

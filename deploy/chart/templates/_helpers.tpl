@@ -102,11 +102,34 @@ reads more notations than 1m30s. For those, this returns the longest timeout tha
 {{- end }}
 {{- end }}
 
+{{/*
+Takes the issuer's configuration, and returns the seconds to allow for `gateway.streams.drainTimeout`, or nothing if it is not set. For a
+notation other than 1h30m, this returns the longest timeout that the issuer accepts.
+*/}}
+{{- define "gatepass.drainSeconds" -}}
+{{- with ((.gateway).streams).drainTimeout }}
+{{- $timeout := toString . }}
+{{- $seconds := 43200 }}
+{{- if regexMatch "^([0-9]+h)?([0-9]+m)?([0-9]+s)?$" $timeout }}
+{{- $seconds = 0 }}
+{{- range $unit, $length := dict "h" 3600 "m" 60 "s" 1 }}
+{{- $seconds = regexFind (print "[0-9]+" $unit) $timeout | trimSuffix $unit | atoi | mul $length | add $seconds }}
+{{- end }}
+{{- end }}
+{{- $seconds }}
+{{- end }}
+{{- end }}
+
 {{- define "gatepass.config" -}}
 {{- include "gatepass.check" . -}}
 {{- $config := mergeOverwrite (include "gatepass.defaults" . | fromYaml) .Values.config }}
 {{- with .Values.extraIdentityProviders }}
 {{- $_ := concat ($config.authentication.jwt | default list) . | set $config.authentication "jwt" }}
+{{- end }}
+{{- if include "gatepass.drainSeconds" $config }}
+{{- $address := printf "%s-draining.%s.svc:%s" .Release.Name .Release.Namespace ($config.listen.address | splitList ":" | last) }}
+{{- $_ := $config.listen.drainingReplicas | default (list $address) | set $config.listen "drainingReplicas" }}
+{{- include "gatepass.checkDrain" . }}
 {{- end }}
 {{- include "gatepass.checkRoutes" (list . $config) }}
 {{- include "gatepass.checkLoadBalancers" . }}
@@ -178,6 +201,9 @@ webhooks:
 {{- $streams := dict "requireRenewal" (not (include "gatepass.renewalsAreOff" .)) }}
 {{- with and $streams.requireRenewal ((.Values.gateway).streams).renewalGrace }}
 {{- $_ := set $streams "renewalGrace" . }}
+{{- end }}
+{{- with and $streams.requireRenewal ((.Values.gateway).streams).drainTimeout }}
+{{- $_ := set $streams "drainTimeout" . }}
 {{- end }}
 {{- $_ := set $gateway "streams" $streams }}
 gateway: {{ toJson $gateway }}

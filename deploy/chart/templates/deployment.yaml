@@ -118,7 +118,12 @@ rollingUpdate:
       {{- end }}
       {{- $shutdown := include "gatepass.shutdownSeconds" $config }}
       # The preStop delay, plus `limits.shutdownTimeout` ({{ $shutdown }} s) to finish requests, {{ $shutdown }} s to write their audit records, and a 10 s margin.
-      terminationGracePeriodSeconds: {{ add $preStop (mul 2 $shutdown) 10 }}
+      {{- $grace := add $preStop (mul 2 $shutdown) 10 }}
+      {{- $drain := include "gatepass.drainSeconds" $config }}
+      {{- if $drain }}
+      # It also includes `gateway.streams.drainTimeout` ({{ $drain }} s).
+      {{- end }}
+      terminationGracePeriodSeconds: {{ add $grace $drain }}
       {{- with .Values.imagePullSecrets }}
       imagePullSecrets: {{- toYaml . | nindent 6 }}
       {{- end }}
@@ -234,6 +239,9 @@ rollingUpdate:
           periodSeconds: 1
           # Allow ten minutes, because a newly installed issuer is not ready until it has reached the identity provider.
           failureThreshold: 600
+          {{- if $drain }}
+          terminationGracePeriodSeconds: {{ $grace }}
+          {{- end }}
         readinessProbe:
           httpGet: {path: /readyz, port: health}
           periodSeconds: 5
@@ -245,6 +253,10 @@ rollingUpdate:
           periodSeconds: 10
           timeoutSeconds: 5
           failureThreshold: 3
+          {{- if $drain }}
+          # A process that hangs must not get the time of a drain.
+          terminationGracePeriodSeconds: {{ $grace }}
+          {{- end }}
         lifecycle:
           preStop:
             # Gives the Services time to stop sending requests here. Uses the `sleep` action, because the image has no shell.

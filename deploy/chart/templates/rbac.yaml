@@ -35,6 +35,12 @@ rules:
   resources: [pods]
   verbs: [list]
 {{- end }}
+{{- if include "gatepass.config" . | fromYaml | include "gatepass.drainSeconds" }}
+# A draining replica reads its own pod, to learn when it must exit.
+- apiGroups: [""]
+  resources: [pods]
+  verbs: [get]
+{{- end }}
 {{- with include "gatepass.backendCA" . }}
 - apiGroups: [""]
   resources: [secrets, configmaps]

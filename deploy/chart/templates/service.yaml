@@ -57,3 +57,19 @@ spec:
   selector: {{- include "gatepass.selector" . | nindent 4 }}
   ports:
   - {name: https, port: 8443, targetPort: https}
+{{- if include "gatepass.config" . | fromYaml | include "gatepass.drainSeconds" }}
+---
+# Also resolves to the pods that are terminating, so that the replicas can pass renewals on to those that are draining.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ .Release.Name }}-draining
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- include "gatepass.labels" . | nindent 4 }}
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {{- include "gatepass.selector" . | nindent 4 }}
+  ports:
+  - {name: https, port: 8443, targetPort: https}
+{{- end }}

@@ -65,6 +65,8 @@ pub struct Cluster {
 pub struct Replicas {
     /// The replicas' `HOST:PORT` addresses.
     pub addresses: Vec<String>,
+    /// Further addresses, at which replicas may be draining. None of them has to respond.
+    pub draining_addresses: Vec<String>,
     /// The private CA of the replicas' serving certificates, PEM.
     pub ca: Option<String>,
     /// A name that the replicas' serving certificates are valid for.

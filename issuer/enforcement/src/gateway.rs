@@ -410,6 +410,12 @@ impl Gateway {
         }
     }
 
+    /// Closes the requests that a draining replica does not keep. It keeps only the shells and port
+    /// forwards that [depend on renewals](GatewayCredential::depends_on_renewals).
+    pub fn close_for_drain(&self) {
+        self.registry.close_for_drain();
+    }
+
     /// Periodically closes open requests that are no longer authorized, or that have stalled while
     /// memory is short. Never returns.
     pub async fn reauthorize_streams(self: Arc<Self>) {

@@ -18,11 +18,14 @@
 //! - sign pod certificates
 //! - send notifications
 //!
-//! If any of these tasks except the last one ends, the replica shuts down with an error.
+//! If any of these tasks except the last one ends, the replica shuts down with an error. Those
+//! that depend on a current configuration pause when a [drain](crate::drain) begins.
+
+mod listeners;
+mod tasks;
 
 use std::future::pending;
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -39,9 +42,9 @@ use gatepass_transport::server::{
 };
 use gatepass_transport::workers::Workers;
 use gatepass_transport::{api_server, memory};
-use rustix::io::Errno;
+use listeners::Listeners;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use tokio::net::TcpListener;
+use tasks::{DrainSignal, Tasks};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -57,6 +60,7 @@ use crate::config::authenticators::email_scope_warnings;
 use crate::config::key_loader::ConfiguredLoader;
 use crate::config::reload::{ReloadTargets, Reloader};
 use crate::config::{Configuration, RuntimeConfig};
+use crate::drain::Drain;
 use crate::key_rotation::Installation;
 use crate::kubernetes::kubeconfig::{ConnectError, client_config};
 use crate::oidc::jwks::JwksSources;
@@ -104,7 +108,7 @@ pub(super) async fn serve(
         publish_ca.map(|name| CaPublisher::new(name, serving_ca.map(|ca| ca.path.clone())));
     let publisher = publisher.transpose()?;
 
-    let mut tasks = JoinSet::new();
+    let mut tasks = Tasks::default();
     let (replica, sinks) = Replica::start(configuration, clock, &mut tasks).await?;
     let keys_changed = key_secret
         .as_ref()
@@ -116,18 +120,25 @@ pub(super) async fn serve(
 
     let shutdown_timeout = replica.targets.startup.limits.shutdown_timeout.0;
     let mut result = Ok(());
-    let stop = async {
+    let stop = async || {
         tokio::select! {
-            _ = terminate.recv() => {}
+            _ = terminate.recv() => return Stop::MayDrain,
             _ = interrupt.recv() => {}
-            _ = tasks.join_next() => result = Err(CommandError::TaskStopped),
+            () = tasks.until_one_ends() => result = Err(CommandError::TaskStopped),
         }
+        Stop::Now
     };
     replica.serve_until(stop, has_new_keys).await;
-    tasks.shutdown().await;
+    tasks.shut_down().await;
     sinks.flush(shutdown_timeout).await;
     tracing::info!("shutdown complete");
     result
+}
+
+#[derive(PartialEq, Eq)]
+enum Stop {
+    MayDrain,
+    Now,
 }
 
 /// A replica whose listeners are bound.
@@ -137,6 +148,8 @@ struct Replica {
     gateway: Option<Arc<Gateway>>,
     workers: Workers,
     listeners: Listeners,
+    drain: Option<Drain>,
+    drain_signal: DrainSignal,
 }
 
 impl Replica {
@@ -144,7 +157,7 @@ impl Replica {
     async fn start(
         configuration: Configuration,
         clock: Clock,
-        tasks: &mut JoinSet<()>,
+        tasks: &mut Tasks,
     ) -> Result<(Self, Sinks), CommandError> {
         let mut config = RuntimeConfig::new(&configuration, clock())?;
         let (audit, audit_writer) =
@@ -169,7 +182,7 @@ impl Replica {
                 clock: Arc::clone(&clock),
                 cluster_id: config.cluster.id.clone(),
             };
-            tasks.spawn(signer.run());
+            tasks.spawn_until_drain(signer.run());
         }
 
         let targets = ReloadTargets::new(configuration, config, jwks, Arc::clone(&clock));
@@ -189,7 +202,7 @@ impl Replica {
         tasks.spawn(app.watch_revocations());
         let cluster_id = app.config.load().cluster.id.clone();
         let accounts = AccountRecord::new(clients.slow.client.clone(), namespace, cluster_id);
-        tasks.spawn(Arc::clone(&app.statuses).sync_accounts_forever(accounts));
+        tasks.spawn_until_drain(Arc::clone(&app.statuses).sync_accounts_forever(accounts));
         tasks.spawn(Arc::clone(&app.sudo_requests).sweep_forever(Arc::clone(&app.clock)));
 
         let sinks = Sinks {
@@ -208,7 +221,8 @@ impl Replica {
                 let gateway = Arc::new(gateway.map_err(ConnectError::from)?);
                 app.statuses.mark_enforced();
                 tasks.spawn(Arc::clone(&gateway).reauthorize_streams());
-                tasks.spawn(Arc::clone(&app).bridge_outages_forever(Arc::clone(&gateway)));
+                let outages = Arc::clone(&app).bridge_outages_forever(Arc::clone(&gateway));
+                tasks.spawn_until_drain(outages);
                 spawn_impersonation_probe(&app, &gateway, tasks);
                 let workers =
                     Workers::start().map_err(io_error("failed to start the gateway's threads"))?;
@@ -216,18 +230,35 @@ impl Replica {
             }
             None => (None, Workers::none()),
         };
+
+        let drain_timeout = targets
+            .startup
+            .gateway
+            .and_then(|it| it.streams.drain_timeout);
+        let drain = gateway
+            .clone()
+            .zip(drain_timeout)
+            .map(|(gateway, timeout)| {
+                Drain::new(Arc::clone(&app), gateway, timeout.0, &listeners.clients)
+            });
+        let drain = drain.transpose();
+        let drain = drain.map_err(io_error("cannot prepare for gateway.streams.drainTimeout"))?;
+
         let replica = Self {
             app,
             targets,
             gateway,
             workers,
             listeners,
+            drain,
+            drain_signal: tasks.drain_signal(),
         };
         Ok((replica, sinks))
     }
 
-    /// Serves until `stop` completes and the requests in flight have drained.
-    async fn serve_until(self, stop: impl Future<Output = ()>, is_new_installation: bool) {
+    /// Serves until `stop` completes and the requests in flight have ended. A drain lasts at most
+    /// until `stop` completes again.
+    async fn serve_until(self, mut stop: impl AsyncFnMut() -> Stop, is_new_installation: bool) {
         let Self {
             app,
             targets,
@@ -260,8 +291,15 @@ impl Replica {
         // in-flight requests drain.
         let (stop_auxiliary, stopped) = watch::channel(false);
         let mut auxiliary = JoinSet::new();
-        let mut spawn_auxiliary = |listener, tls, router, limits| {
+        let mut spawn_auxiliary = |listener, tls, router, limits: Limits| {
             let stop = wait_for_stop(stopped.clone());
+            let drain = self.drain_signal.wait();
+            let stop = async move {
+                tokio::select! {
+                    () = stop => {}
+                    () = drain, if limits.role == ListenerRole::Webhooks => {}
+                }
+            };
             auxiliary.spawn(server::serve(
                 listener,
                 tls,
@@ -294,32 +332,49 @@ impl Replica {
             readiness.set(true);
             pending().await
         };
-        let mut deadline = Instant::now();
-        let shutdown = async {
-            tokio::select! {
-                () = become_ready => {}
-                () = stop => {}
-            }
-            readiness.set(false);
-            tracing::info!("shutting down: finishing requests in flight");
-            // A download that is slow or paused can be cut when the replica stops.
-            deadline = Instant::now() + limits.shutdown_timeout;
-        };
         let limits = Limits {
             role: ListenerRole::Public,
             ..limits
         };
+        let tls = Arc::clone(&targets.tls);
+        let mut deadline = Instant::now();
+        let mut drain = None;
+        let shutdown = async {
+            let cause = tokio::select! {
+                never = become_ready => never,
+                cause = stop() => cause,
+            };
+            readiness.set(false);
+            tracing::info!("shutting down: finishing requests in flight");
+            // A download that is slow or paused can be cut when the replica stops.
+            deadline = Instant::now() + limits.shutdown_timeout;
+
+            let wanted = self.drain.filter(|_| cause == Stop::MayDrain);
+            drain = wanted.map(|drain| drain.start(targets.tls, limits));
+        };
         let router = routes::router(Arc::clone(&app), self.gateway.clone());
-        let tls = Some(targets.tls);
         let mut unfinished = server::serve(
             listeners.clients,
-            tls,
+            Some(tls),
             router,
             limits,
             self.workers,
             shutdown,
         )
         .await;
+
+        match drain {
+            _ if unfinished.is_empty() => {}
+            Some(drain) => {
+                self.drain_signal.send();
+                app.statuses.mark_draining();
+                drain.finish(&mut unfinished, stop()).await;
+            }
+            None => tracing::warn!(
+                "aborted in-flight requests that did not finish within limits.shutdownTimeout"
+            ),
+        }
+
         if let Some(gateway) = self.gateway {
             gateway.close_shells(unfinished.closed()).await;
         }
@@ -337,12 +392,12 @@ impl Replica {
 
 /// The probe uses the gateway's client, because a new one would run the kubeconfig's credential
 /// program again.
-fn spawn_impersonation_probe(app: &App, gateway: &Arc<Gateway>, tasks: &mut JoinSet<()>) {
+fn spawn_impersonation_probe(app: &App, gateway: &Arc<Gateway>, tasks: &mut Tasks) {
     let active = Arc::clone(&app.config);
     let gauge = app.metrics.state.impersonation_denied.clone();
     let gateway = Arc::clone(gateway);
 
-    tasks.spawn(Monitor::new(gateway.api_server.clone()).run(
+    tasks.spawn_until_drain(Monitor::new(gateway.api_server.clone()).run(
         move || Arc::clone(&active.load().cluster),
         move |state| {
             gateway.set_impersonation_lost(state.is_lost);
@@ -356,19 +411,28 @@ fn spawn_key_tasks(
     app: &App,
     secret: Option<KeySecret>,
     publisher: Option<CaPublisher>,
-    tasks: &mut JoinSet<()>,
+    tasks: &mut Tasks,
 ) {
     if let Some(secret) = secret {
         let gauge = app.metrics.state.key_sync_failing.clone();
-        tasks.spawn(secret.sync_forever(move |is_failing| {
-            gauge.set(is_failing.into());
-        }));
+        let drain = tasks.drain_signal();
+        tasks.spawn(async move {
+            let sync = secret.sync_forever(move |is_failing| {
+                gauge.set(is_failing.into());
+            });
+            drain.switch(sync, secret.follow_forever()).await;
+        });
     }
     match Installation::of_this_pod() {
         Ok(installation) => {
-            tasks.spawn(
-                installation.rotate_forever(Arc::clone(&app.config), Arc::clone(&app.clock)),
-            );
+            let (config, clock) = (Arc::clone(&app.config), Arc::clone(&app.clock));
+            let drain = tasks.drain_signal();
+            tasks.spawn(async move {
+                let rotate = installation.rotate_forever(&config, &clock);
+                drain
+                    .switch(rotate, installation.report_forever(&config))
+                    .await;
+            });
         }
         Err(error) if app.config.load().keys.timing.due_at.is_some() => {
             tracing::error!(%error, "keyRotation has no effect")
@@ -376,7 +440,7 @@ fn spawn_key_tasks(
         Err(_) => {}
     }
     if let Some(publisher) = publisher {
-        tasks.spawn(publisher.publish_forever());
+        tasks.spawn_until_drain(publisher.publish_forever());
     }
 }
 
@@ -466,58 +530,4 @@ fn open_audit(configuration: &Configuration) -> io::Result<(AuditLog, JoinHandle
         return AuditLog::start(io::stdout());
     }
     AuditLog::start(AuditFile::open(configuration.directory().join(path))?)
-}
-
-struct Listeners {
-    clients: TcpListener,
-    health: TcpListener,
-    webhooks: Option<TcpListener>,
-}
-
-impl Listeners {
-    async fn bind(configuration: &Configuration) -> Result<Self, CommandError> {
-        let listen = &configuration.listen;
-        let (clients, address) = bind("listen.address", listen.address).await?;
-        let (health, health_address) = bind("listen.healthAddress", listen.health_address).await?;
-
-        let mut webhooks = None;
-        let mut webhooks_address = None;
-        if let Some(section) = &configuration.webhooks {
-            let (listener, address) = bind("webhooks.address", section.address).await?;
-            (webhooks, webhooks_address) = (Some(listener), Some(tracing::field::display(address)));
-        }
-
-        let cluster = &configuration.cluster;
-        tracing::info!(
-            %address, health = %health_address, webhooks = webhooks_address, url = cluster.url, cluster = cluster.id,
-            identity_providers = configuration.authentication.jwt.len(), version = env!("CARGO_PKG_VERSION"), "listening"
-        );
-
-        Ok(Self {
-            clients,
-            health,
-            webhooks,
-        })
-    }
-}
-
-/// Binds a listener and returns its actual address, because port 0 selects any free port.
-async fn bind(key: &str, address: SocketAddr) -> Result<(TcpListener, SocketAddr), CommandError> {
-    let attempt = async {
-        let listener = match TcpListener::bind(address).await {
-            // Fall back to the IPv4 wildcard address on hosts without IPv6.
-            Err(error)
-                if error.raw_os_error() == Some(Errno::AFNOSUPPORT.raw_os_error())
-                    && address.ip().is_unspecified() =>
-            {
-                TcpListener::bind((Ipv4Addr::UNSPECIFIED, address.port())).await?
-            }
-            result => result?,
-        };
-        let address = listener.local_addr()?;
-        Ok((listener, address))
-    };
-    attempt
-        .await
-        .map_err(io_error(format!("cannot listen on {key} {address}")))
 }

@@ -12,6 +12,7 @@ use crate::ca::signer::Signer;
 use crate::config::expiry::Expiry;
 use crate::config::sections::key_rotation::LoadedKeys;
 use crate::config::serving_chain::ServingChain;
+use crate::config::stream_policy::StreamPolicy;
 use crate::config::{Notifications, RuntimeConfig, Web};
 use crate::oidc::jwks::JwksSources;
 use crate::peers::Peers;
@@ -27,6 +28,7 @@ pub struct ActiveConfig {
     pub serving_chain: Option<ServingChain>,
     pub web: Arc<Web>,
     pub recording: Option<Arc<Recording>>,
+    pub(crate) stream_policy: StreamPolicy,
     /// Whether audit records have the arguments of `exec`.
     pub audits_arguments: bool,
     pub notifications: Option<Arc<Notifications>>,
@@ -51,6 +53,7 @@ impl ActiveConfig {
             serving_chain: config.serving_chain,
             web: Arc::new(config.web),
             recording: config.recording,
+            stream_policy: config.stream_policy,
             audits_arguments: config.audits_arguments,
             notifications: config.notifications,
             jwks,

@@ -36,6 +36,7 @@ use super::sections::notifications::Notifications;
 use super::sections::web::Web;
 use super::serving_chain::ServingChain;
 use super::serving_key::serving_key_pair;
+use super::stream_policy::StreamPolicy;
 use super::{ConfigError, InvalidSetting, at_key};
 use crate::ca::keys::secret::entries;
 use crate::ca::pki::{self, PemPair};
@@ -57,6 +58,7 @@ pub struct RuntimeConfig {
     pub(crate) pod_ca: Option<PodCa>,
     pub web: Web,
     pub recording: Option<Arc<Recording>>,
+    pub(crate) stream_policy: StreamPolicy,
     pub notifications: Option<Arc<Notifications>>,
     /// TLS and proxy settings of the listener for users' clients.
     pub tls: Arc<ListenerConfig>,
@@ -161,6 +163,7 @@ impl RuntimeConfig {
 
         Ok(Self {
             recording: recording.transpose()?,
+            stream_policy: StreamPolicy::new(config, &cluster),
             notifications: notifications.transpose()?.map(Arc::new),
             pod_ca,
             web: web.unwrap_or_default(),
@@ -326,6 +329,7 @@ fn build_cluster(
         browser_auth: None,
         replicas: Replicas {
             addresses: config.listen.replicas.clone(),
+            draining_addresses: config.listen.draining_replicas.clone(),
             ca: serving_ca,
             server_name: server_name(&serving.certificate, url),
         },

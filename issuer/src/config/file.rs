@@ -183,6 +183,10 @@ pub struct Listen {
     /// `gateway.streams.requireRenewal` renewals. A hostname may resolve to several replicas.
     #[serde(default)]
     pub replicas: Vec<String>,
+    /// The HOST:PORT addresses of the replicas that are draining, if `replicas` omits them, as a
+    /// Service does. A failure to reach one is not reported. See `gateway.streams.drainTimeout`.
+    #[serde(default)]
+    pub draining_replicas: Vec<String>,
     /// TLS settings for users' clients or, with `terminatingProxy`, for the proxy's connections to
     /// the issuer.
     pub tls: ListenTls,
@@ -306,6 +310,10 @@ pub struct Streams {
     pub require_renewal: bool,
     /// The grace period of `requireRenewal`, from 30s to 1h. Defaults to 2m.
     pub renewal_grace: Option<BoundedDuration<30, HOUR>>,
+    /// How long a replica keeps its users' shells and port forwards open after SIGTERM, from 1s to
+    /// 12h. By default, they are closed after `limits.shutdownTimeout`. Requires `requireRenewal`
+    /// and `listen.replicas`. See docs/upgrades.md.
+    pub drain_timeout: Option<BoundedDuration<1, { 12 * HOUR }>>,
 }
 
 impl Default for Streams {
@@ -314,6 +322,7 @@ impl Default for Streams {
             max_age: None,
             require_renewal: true,
             renewal_grace: None,
+            drain_timeout: None,
         }
     }
 }

@@ -72,6 +72,16 @@ fn check_settings(config: &Configuration) -> Result<(), InvalidSetting> {
         ));
     }
 
+    let streams = config.gateway.unwrap_or_default().streams;
+    let gets_renewals = streams.require_renewal && !config.listen.replicas.is_empty();
+    if streams.drain_timeout.is_some() && !gets_renewals {
+        return Err(InvalidSetting::new(
+            "gateway.streams.drainTimeout",
+            "requires `gateway.streams.requireRenewal` and `listen.replicas`, because a draining \
+             replica keeps only the streams that other replicas renew",
+        ));
+    }
+
     let limits = [
         ("limits.maxConnections", config.limits.max_connections),
         (

@@ -1,6 +1,7 @@
 //! The configuration tests, by topic. Each starts from the files that `init` writes.
 
 mod audit;
+mod drain;
 mod expiry;
 mod files;
 mod loading;

@@ -137,6 +137,25 @@ async fn every_step_waits_for_and_names_a_lagging_replica() {
 }
 
 #[tokio::test]
+async fn draining_replica_reports_only_current_keys_and_takes_no_step() {
+    let fixture = Fixture::new("");
+    fixture.pod("a").start(false, None, NOW).await.unwrap();
+    let first_step = fixture.load();
+    fixture.run(&["a"], NOW).await.unwrap_err();
+
+    for _ in 0..2 {
+        fixture.pod("b").report(&first_step).await.unwrap();
+    }
+    assert_eq!(fixture.step(), "trust");
+    fixture.run(&["a"], NOW).await.unwrap();
+    assert_eq!(fixture.step(), "sign");
+
+    fixture.pod("b").report(&first_step).await.unwrap();
+    let error = fixture.run(&["a"], NOW).await.unwrap_err();
+    assert!(error.contains("have not loaded: b."), "{error}");
+}
+
+#[tokio::test]
 async fn command_does_not_succeed_before_the_keys_switch() {
     let fixture = Fixture::new("");
     let new = fixture.pod("a").start(false, None, NOW).await.unwrap();

@@ -47,6 +47,7 @@ impl FakeReplica {
         });
         Replicas {
             addresses,
+            draining_addresses: Vec::new(),
             ca: Some(ca),
             server_name: "127.0.0.1".into(),
         }
@@ -160,4 +161,15 @@ async fn replica_with_another_ca_is_missing() {
     let (responses, missing) = call(&Peers::default(), &replicas).await;
 
     assert_eq!((responses.len(), missing.len()), (0, 1));
+}
+
+#[tokio::test]
+async fn draining_replica_is_called_but_is_never_missing() {
+    let mut replicas = FakeReplica::new(OTHER_ID).start().await;
+    replicas.draining_addresses = std::mem::take(&mut replicas.addresses);
+    replicas.draining_addresses.push("127.0.0.1:1".into());
+
+    let responses = call(&Peers::default(), &replicas).await;
+
+    assert_eq!(responses, (vec![(OTHER_ID, 1)], vec![]));
 }

@@ -27,11 +27,9 @@ use axum::response::Redirect;
 use axum::routing::{any, get, post};
 use gatepass_api::path;
 
-use super::replicas;
 use crate::app::App;
 
-/// Returns the browser routes, and the route that replicas use to query each other. They require
-/// the gateway as a request extension.
+/// Returns the browser routes. They require the gateway as a request extension.
 pub(super) fn routes() -> Router<Arc<App>> {
     Router::new()
         .route("/ui", get(async || Redirect::to("/ui/")))
@@ -51,7 +49,6 @@ pub(super) fn routes() -> Router<Arc<App>> {
             path::PEOPLE,
             get(active_users::show).post(active_users::revoke),
         )
-        .route(replicas::PATH, get(replicas::local_activity))
         .route(
             &format!("{}{{id}}", path::APPROVE),
             get(approval::show).post(approval::submit),

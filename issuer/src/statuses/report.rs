@@ -55,6 +55,7 @@ pub struct StatusReporter {
     cluster: OnceLock<ActiveCluster>,
     is_enforcing: AtomicBool,
     is_direct: AtomicBool,
+    is_draining: AtomicBool,
     /// The names of unchanged revocations about which this replica has learned something.
     outdated: Mutex<BTreeSet<String>>,
     has_outdated: Notify,
@@ -78,6 +79,7 @@ impl StatusReporter {
             cluster: OnceLock::new(),
             is_enforcing: AtomicBool::new(false),
             is_direct: AtomicBool::new(false),
+            is_draining: AtomicBool::new(false),
             outdated: Mutex::default(),
             has_outdated: Notify::new(),
             superseded: SupersededVersions::default(),
@@ -122,6 +124,11 @@ impl StatusReporter {
     pub(crate) fn mark_webhook_called(&self) {
         self.is_direct.store(true, Ordering::Relaxed);
         self.mark_enforced();
+    }
+
+    /// Leaves the statuses to the other replicas, whose mappings and prefixes may be newer.
+    pub(crate) fn mark_draining(&self) {
+        self.is_draining.store(true, Ordering::Relaxed);
     }
 
     /// Remembers a user. If their username is blocked, the block is extended to their account.
@@ -374,7 +381,7 @@ impl StatusReporter {
     }
 
     async fn patch_status(&self, object: &RevocationObject, patch: Value) {
-        if self.superseded.contains(object) {
+        if self.is_draining.load(Ordering::Relaxed) || self.superseded.contains(object) {
             return;
         }
 

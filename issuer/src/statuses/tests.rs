@@ -121,6 +121,17 @@ async fn status_is_written_although_new_connections_fail() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn draining_replica_writes_no_status() {
+    let fixture = Fixture::running().await;
+    fixture.parts.statuses.mark_draining();
+
+    fixture.insert("bob", block_of("bob"));
+    fixture.advance_clocks(30).await;
+
+    assert!(!fixture.has_status("bob"));
+}
+
+#[tokio::test(start_paused = true)]
 async fn slow_list_repeats_a_status_that_could_not_be_written() {
     let fixture = Fixture::running().await;
     fixture.api_server.state().failures.insert("bob", 500);

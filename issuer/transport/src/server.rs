@@ -204,14 +204,7 @@ pub async fn serve(
 
     stop_sender.send_replace(true);
     let mut unfinished = Unfinished(acceptor.connections);
-    if tokio::time::timeout(limits.shutdown_timeout, unfinished.closed())
-        .await
-        .is_err()
-    {
-        tracing::warn!(
-            "aborted in-flight requests that did not finish within limits.shutdownTimeout"
-        );
-    }
+    let _timed_out = tokio::time::timeout(limits.shutdown_timeout, unfinished.closed()).await;
     unfinished
 }
 
@@ -219,6 +212,10 @@ pub async fn serve(
 pub struct Unfinished(JoinSet<()>);
 
 impl Unfinished {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub async fn closed(&mut self) {
         while self.0.join_next().await.is_some() {}
     }

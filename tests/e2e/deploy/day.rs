@@ -47,7 +47,9 @@ fn streams_last_a_working_day_and_close_only_with_their_account() {
     // Wendy works all day. In the evening, Dylan is disabled and Bruno is blocked.
     let mut users = ["wendy", "dylan", "bruno"].map(|name| User::log_in(&release, name));
     let other_program = start_other_program(&users[0].machine);
-    users.iter_mut().for_each(User::open_streams);
+    for user in &mut users {
+        user.open_streams(&StreamKind::ALL);
+    }
     assert_streams_work(node, &mut users, "the first login");
 
     for user in &users[..2] {
@@ -107,14 +109,14 @@ fn streams_last_a_working_day_and_close_only_with_their_account() {
     assert_streams_work(node, [&mut wendy], "the others' loss of access");
 }
 
-struct User {
+pub(super) struct User {
     name: &'static str,
-    streams: Vec<Stream>,
-    machine: Machine,
+    pub(super) streams: Vec<Stream>,
+    pub(super) machine: Machine,
 }
 
 impl User {
-    fn log_in(release: &Release<'_>, name: &'static str) -> Self {
+    pub(super) fn log_in(release: &Release<'_>, name: &'static str) -> Self {
         release.idp.set_user(name, &json!({"groups": ["dev"]}));
         allow_watches(release.node, name);
         let machine = set_up_user(release, name, &release.kubectl(CHECK));
@@ -129,9 +131,9 @@ impl User {
         }
     }
 
-    fn open_streams(&mut self) {
-        let open = |kind| Stream::open(&self.machine, kind).expect("the stream opens");
-        self.streams = StreamKind::ALL.map(open).into();
+    pub(super) fn open_streams(&mut self, kinds: &[StreamKind]) {
+        let open = |kind: &_| Stream::open(&self.machine, *kind).expect("the stream opens");
+        self.streams = kinds.iter().map(open).collect();
     }
 
     /// The time by which the user's newest credential expires, in Unix seconds. Asking does not
@@ -149,7 +151,7 @@ impl User {
 
     /// Asserts that all streams close, and that the shell shows `reason`.
     #[track_caller]
-    fn assert_streams_close(&mut self, reason: &str) {
+    pub(super) fn assert_streams_close(&mut self, reason: &str) {
         let condition = format!("{}'s streams are closed", self.name);
         within(Duration::from_secs(BOUND), &condition, || {
             self.streams.iter_mut().all(Stream::has_ended)
@@ -180,7 +182,7 @@ impl OtherProgram {
 }
 
 #[track_caller]
-fn assert_streams_work<'a>(
+pub(super) fn assert_streams_work<'a>(
     node: &Node,
     users: impl IntoIterator<Item = &'a mut User>,
     after: &str,
@@ -198,7 +200,7 @@ fn assert_streams_work<'a>(
 }
 
 /// Waits until no credential that the users have now could keep a stream open.
-fn outlast_credentials(users: &[User]) {
+pub(super) fn outlast_credentials(users: &[User]) {
     let expiries = users.iter().map(User::credential_expiry);
     outlast_grace_period(expiries.max().expect("there are users"));
 }

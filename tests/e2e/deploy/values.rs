@@ -2,6 +2,7 @@
 
 mod break_glass;
 mod dependency;
+mod drain;
 mod examples;
 mod ip_families;
 mod load_balancers;

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use crate::client::machine::Machine;
 use crate::kubernetes::node::Node;
 use crate::net::http::{Http, free_port};
-use crate::system::process::until;
+use crate::system::process::{combined_output, until};
 use crate::system::terminal::Terminal;
 
 /// The pod at the other end of every stream.
@@ -33,10 +33,15 @@ pub struct Stream {
 }
 
 impl Stream {
-    /// Starts the pod that streams connect to. Call this once for a node.
+    /// Starts the pod that streams connect to, unless another test has started it.
     pub fn start_pod(node: &Node) {
         let script = "echo started; touch /tmp/index.html; httpd -f -p 8080 -h /tmp";
-        node.admin_ok(&["run", POD, "--image=busybox:1", "--", "sh", "-c", script]);
+        let output = node.admin(&["run", POD, "--image=busybox:1", "--", "sh", "-c", script]);
+        let message = combined_output(&output);
+        assert!(
+            output.status.success() || message.contains("AlreadyExists"),
+            "{message}"
+        );
 
         let pod = format!("pod/{POD}");
         node.admin_ok(&["wait", "--for=condition=Ready", &pod, "--timeout=300s"]);

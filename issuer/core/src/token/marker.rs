@@ -136,6 +136,12 @@ impl MarkerKeys {
         })
     }
 
+    /// The [fingerprints](MarkerKey::fingerprint) of all keys.
+    pub fn fingerprints(&self) -> impl Iterator<Item = String> {
+        let keys = std::iter::once(&self.primary).chain(&self.others);
+        keys.map(MarkerKey::fingerprint)
+    }
+
     /// Creates the session marker of a certificate with this username and these groups.
     pub fn create<'a>(
         &self,

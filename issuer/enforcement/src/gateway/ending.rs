@@ -11,7 +11,7 @@ pub(super) enum CloseReason {
         /// Whether the client's socket has been blocked for too long, and not just this request.
         is_socket_blocked: bool,
     },
-    /// The request has outlasted `limits.shutdownTimeout`.
+    /// The request has outlasted `limits.shutdownTimeout`, or the replica's drain.
     Shutdown,
 }
 

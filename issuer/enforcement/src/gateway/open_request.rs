@@ -219,6 +219,14 @@ impl OpenRequest {
             self.audit(Event::StreamOpened, GatewayDetails::Opened { stream });
         }
 
+        let is_for_pod = matches!(
+            self.target(),
+            Some(Target::Shell(_) | Target::PortForward(_))
+        );
+        if is_for_pod && status == StatusCode::SWITCHING_PROTOCOLS {
+            self.registration.mark_pod_tunnel();
+        }
+
         if self.is_exec() && is_websocket(response.headers()) {
             self.exit_status = Some(Box::default());
         }

@@ -2,7 +2,7 @@
 //! request only when it starts. [`ending`] decides how a closed request ends.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
@@ -73,6 +73,8 @@ pub(super) struct Registration {
     pub(super) stream_path: Option<String>,
     /// Set if the request is a shell.
     recording: OnceLock<ShellRecording>,
+    /// Whether the request is an established shell or port forward.
+    is_pod_tunnel: AtomicBool,
     opened_at: Timestamp,
     /// The latest expiry of a renewal that applies to this request, in Unix seconds, or 0.
     renewed_until: AtomicI64,
@@ -169,6 +171,7 @@ impl Registry {
             connection,
             stream_path,
             recording: OnceLock::new(),
+            is_pod_tunnel: AtomicBool::new(false),
             opened_at: now,
             renewed_until: AtomicI64::new(0),
             state: Mutex::new(State {
@@ -354,6 +357,18 @@ impl Registry {
         has_shells
     }
 
+    /// Closes every request but the shells and port forwards that depend on renewals.
+    pub(super) fn close_for_drain(&self) {
+        for user in self.active_users() {
+            for request in lock(&user.groups).iter().flat_map(|group| &group.requests) {
+                let is_pod_tunnel = request.is_pod_tunnel.load(Ordering::Relaxed);
+                if !is_pod_tunnel || !request.credential.depends_on_renewals() {
+                    request.close(CloseReason::Shutdown);
+                }
+            }
+        }
+    }
+
     /// A user is the same across logins. Each break-glass certificate counts as a separate user.
     fn user(&self, credential: &GatewayCredential) -> Arc<User> {
         let id = match credential.origin() {
@@ -460,6 +475,10 @@ impl Registration {
     /// Notes that the request is a shell, so that a reload can change what its recording requires.
     pub(super) fn mark_shell(&self, recording: ShellRecording) {
         self.recording.get_or_init(|| recording);
+    }
+
+    pub(super) fn mark_pod_tunnel(&self) {
+        self.is_pod_tunnel.store(true, Ordering::Relaxed);
     }
 
     /// Records that the API server has responded. From now on, the request can be stopped only by

@@ -6,7 +6,7 @@ use gatepass_core::cluster::Cluster;
 use gatepass_core::flows::credential::{AccessDenied, GatewayCredential, Origin};
 use gatepass_recordings::keys::Recipient;
 use gatepass_recordings::storage::Storage;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 /// The settings of one version of the configuration.
 pub struct Settings {
@@ -91,7 +91,7 @@ impl ShellRecording {
     }
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 pub struct Only {
@@ -103,7 +103,7 @@ pub struct Only {
     pub namespaces: Vec<String>,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub enum RecordingMode {

@@ -185,7 +185,7 @@ impl KeySecret {
 
     /// Polls the Secret and keeps the local copy up to date. Tells `observer` whether each poll has
     /// failed.
-    pub(crate) async fn sync_forever(self, observer: impl Fn(bool)) {
+    pub(crate) async fn sync_forever(&self, observer: impl Fn(bool)) {
         let sync = || async {
             let result = self.sync(Phase::Running).await;
             observer(result.is_err());
@@ -194,6 +194,26 @@ impl KeySecret {
 
         // Poll separately, so that a write to the record that hangs does not delay the keys.
         tokio::join!(poll_forever(sync), poll_forever(|| self.record.publish()));
+    }
+
+    /// For a draining replica: copies each usable version of the Secret, and writes nothing back.
+    /// Its configuration may be too old to tell whether the other replicas can use a version.
+    pub(crate) async fn follow_forever(&self) {
+        poll_forever(|| self.follow()).await;
+    }
+
+    async fn follow(&self) -> Result<(), SecretError> {
+        let found = self.observe().await?;
+        let stored = Entries::of(&found.secret);
+        if stored.is_empty() || stored == found.local || found.dropped.is_in(&stored) {
+            return Ok(());
+        }
+
+        let result = self.loader.load(&stored, (self.clock)());
+        result.map_err(SecretError::Unusable)?;
+        stored.write(&self.directory)?;
+        self.changed.notify_one();
+        Ok(())
     }
 
     /// Polls until the Secret and the local copy are equal. Returns whether the installation is

@@ -7,6 +7,7 @@ use gatepass_enforcement::gateway::{Only, Recording, RecordingMode};
 use gatepass_recordings::keys::Recipient;
 use gatepass_recordings::storage::{Location, Storage};
 use serde::Deserialize;
+use serde_json::{Value, json};
 
 use crate::config::{InvalidSetting, at_key};
 
@@ -50,6 +51,11 @@ impl RecordingSection {
             only: self.only.clone(),
             mode: self.mode,
         }))
+    }
+
+    /// The settings that decide whether an open shell may stay open.
+    pub(in crate::config) fn requirements(&self) -> Value {
+        json!({"recipients": self.recipients, "only": self.only, "mode": self.mode})
     }
 
     /// Validates the section without opening the storage. Returns the storage's location, the

@@ -115,6 +115,12 @@ impl GatewayCredential {
         (now >= login.not_after.max(renewed_until)).then_some(&login.provider)
     }
 
+    /// Whether this credential's requests stay open only while renewals sustain them, so that the
+    /// replicas that issue credentials keep authorizing its user.
+    pub fn depends_on_renewals(&self) -> bool {
+        self.login_to_renew().is_some() && self.has_same_kind_of_scope(self)
+    }
+
     /// The session ID of a scoped credential depends only on its login and key, so an hour-long
     /// `sudo` token could share it with a delegation.
     fn has_same_kind_of_scope(&self, other: &Self) -> bool {
@@ -224,6 +230,10 @@ mod tests {
                 .position(|renewal| opened.renewed_until(renewal, None).is_some())
         });
         assert_eq!(renews, [Some(0), Some(1), None, None]);
+        assert_eq!(
+            credentials.each_ref().map(|it| it.depends_on_renewals()),
+            [true, true, false, false]
+        );
         assert!(credentials[2..].iter().all(|renewal| {
             credentials
                 .iter()
@@ -334,6 +344,7 @@ mod tests {
             emergency.check_renewed(at(0), GRACE, NOW.add_seconds(2999)),
             Ok(())
         );
+        assert!(!emergency.depends_on_renewals());
     }
 
     #[test]
@@ -341,5 +352,6 @@ mod tests {
         let mut workload = credential("job", at(600), Value::Null);
         login_of(&mut workload).is_workload = true;
         assert_eq!(workload.check_renewed(at(0), GRACE, at(86_400)), Ok(()));
+        assert!(!workload.depends_on_renewals());
     }
 }

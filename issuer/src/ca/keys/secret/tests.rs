@@ -321,6 +321,28 @@ async fn new_replica_waits_for_a_running_one_to_repair_the_secret() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn draining_replica_takes_only_usable_keys_and_restores_nothing() {
+    let (cluster, replica, dropped) = FakeCluster::running().await;
+    let keys = cluster.drop_keys(&replica).await;
+    let new = keys.with_keys(&Keys::replace_all(new_keys()));
+
+    for (stored, expected) in [
+        (&Entries::default(), &keys),
+        (&keys.with(MARKER_KEY, "too short"), &keys),
+        (&dropped, &keys),
+        (&new, &new),
+    ] {
+        cluster.store(stored);
+        let follow = replica.secret.follow_forever();
+        tokio::time::timeout(Duration::from_mins(1), follow)
+            .await
+            .unwrap_err();
+
+        assert!(replica.local() == *expected && cluster.stored() == *stored);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn pair_can_be_replaced_in_two_writes() {
     let (cluster, replica, keys) = FakeCluster::running().await;
     let other = new_keys();

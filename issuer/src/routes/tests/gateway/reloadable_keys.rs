@@ -84,6 +84,15 @@ async fn reload_does_what_each_row_says() {
         scene.reload(edits);
 
         assert_eq!(scene.closed_after(0), change.closes_at_once, "{edits:?}");
+        let drainable = [
+            Stream::RecordedShell,
+            Stream::UnrecordedShell,
+            Stream::BearerWatch,
+        ];
+        if !change.closes_at_once.is_disjoint(&drainable.into()) {
+            assert!(scene.stricter_setting().is_some(), "{edits:?}");
+        }
+
         let decisions = scene.decisions().await;
         assert_eq!(scene.remembered_names(), change.keeps_names, "{edits:?}");
 

@@ -224,11 +224,8 @@ async fn emptied_secret_is_not_a_refused_change() {
 async fn sync_fails_while_the_secret_is_missing() {
     let (cluster, replica, _) = FakeCluster::running().await;
     let (sender, mut is_failing) = tokio::sync::mpsc::unbounded_channel();
-    tokio::spawn(
-        replica
-            .secret
-            .sync_forever(move |result| sender.send(result).unwrap()),
-    );
+    let observer = move |result| sender.send(result).unwrap();
+    tokio::spawn(async move { replica.secret.sync_forever(observer).await });
 
     cluster.0.state().delete("keys");
     assert_eq!(is_failing.recv().await, Some(true));

@@ -309,6 +309,7 @@ fn of_listeners(scene: &Scene) -> Vec<Change> {
         harmless("listen.tls.authority", file("serving-ca.crt")),
         harmless("listen.tls.minVersion", "1.2"),
         harmless("listen.replicas", ["127.0.0.1:1"]),
+        harmless("listen.drainingReplicas", ["127.0.0.1:1"]),
         harmless("listen.proxyProtocol.trustedProxies", ["192.0.2.0/24"]),
         harmless("listen.terminatingProxy", proxy),
         harmless("webhooks.tls", &key_pair),

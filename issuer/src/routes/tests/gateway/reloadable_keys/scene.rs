@@ -191,6 +191,13 @@ impl Scene {
         issuer.app.config.store(Arc::new(active));
     }
 
+    /// The setting for which a draining replica with the original file would end its drain.
+    pub(super) fn stricter_setting(&self) -> Option<&'static str> {
+        let current = &self.fixture.issuer.app.config.load().stream_policy;
+        let original = &self.original_config.stream_policy;
+        original.stricter_setting(current, NOW)
+    }
+
     /// The streams that are closed so many seconds after their credentials were issued.
     pub(super) fn closed_after(&self, seconds: i64) -> BTreeSet<Stream> {
         self.set_clock(seconds);
