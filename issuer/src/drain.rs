@@ -6,8 +6,7 @@
 //! - The replica accepts no new request, and issues no credential.
 //! - It keeps only the streams that depend on renewals, which the serving replicas issue.
 //! - It follows the revocations and the keys, as every replica does.
-//! - It ends the drain if a serving replica has a stricter
-//!   [`StreamPolicy`](crate::config::stream_policy::StreamPolicy), or if none responds.
+//! - It ends the drain unless a serving replica has a [`StreamPolicy`] that allows the same streams.
 //! - It does not bridge an outage of the identity provider, because the outage that it sees may be
 //!   the effect of an old proxy, CA or network policy.
 
@@ -27,6 +26,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, sleep};
 
 use crate::app::App;
+use crate::config::stream_policy::{KEY_SETTINGS, StreamPolicy};
 use crate::peers::Responses;
 use crate::routes::{draining_router, query_stream_policies};
 
@@ -47,7 +47,7 @@ enum Interruption {
     Timeout,
     #[error("the replica was told to stop again, or one of its tasks has failed")]
     Stopped,
-    #[error("a serving replica has another value of {0}")]
+    #[error("the serving replicas have another value of {0}")]
     StricterSetting(&'static str),
     #[error("no serving replica responds ({0})")]
     Alone(String),
@@ -156,19 +156,22 @@ impl RunningDrain {
     }
 }
 
-/// Succeeds if at least one serving replica responds, and none would close more streams.
+/// Succeeds if a serving replica would keep this replica's streams open. One is enough, because a
+/// user could open the same stream there, and another may just be late with a reload.
 async fn compare_policies(app: &App) -> Result<(), Interruption> {
     let Responses { others, missing } = query_stream_policies(app).await;
-    if others.is_empty() {
-        return Err(Interruption::Alone(missing.join(", ")));
-    }
-
     let own = &app.config.load().stream_policy;
     let now = (app.clock)();
-    let mut others = others.values();
-    match others.find_map(|other| own.stricter_setting(other, now)) {
-        Some(name) => Err(Interruption::StricterSetting(name)),
+
+    let stricter_setting = |other: &Option<StreamPolicy>| match other {
+        Some(other) => own.stricter_setting(other, now),
+        None => Some(KEY_SETTINGS),
+    };
+    let settings: Option<Vec<_>> = others.values().map(stricter_setting).collect();
+    match settings.as_deref() {
         None => Ok(()),
+        Some([]) => Err(Interruption::Alone(missing.join(", "))),
+        Some([name, ..]) => Err(Interruption::StricterSetting(name)),
     }
 }
 

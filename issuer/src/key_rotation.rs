@@ -36,7 +36,6 @@ use crate::kubernetes::in_cluster;
 use crate::kubernetes::pod::{self, Pod, may_be_running};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a step may be delayed before that is logged, and the interval between such warnings.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// The chart sets these variables. Unlike flags, they also reach `kubectl exec`.
@@ -139,10 +138,7 @@ impl Installation {
         let [Ok(secret_name), Ok(selector), Ok(own_pod)] = VARIABLES.map(std::env::var) else {
             return Err(RotationError::NoChart);
         };
-        let mut config = Config::incluster()?;
-        config.read_timeout = Some(REQUEST_TIMEOUT);
-        config.connect_timeout = Some(REQUEST_TIMEOUT);
-        let client = in_cluster::client(config)?;
+        let client = in_cluster::polling_client(Config::incluster()?)?;
         Ok(Self {
             secrets: Api::default_namespaced(client.clone()),
             pods: pod::api(client.clone()),

@@ -80,8 +80,9 @@ impl Peers {
         for (address, outcome) in addresses.iter().zip(outcomes) {
             match outcome {
                 Ok(response) => others.extend(response),
-                // The replica has probably exited, or has not started yet. If it is draining, its
-                // streams survive this, because a client presents its token again in time.
+                // The replica has probably exited, or has not started yet. On a dead node, it
+                // stays listed for good. If it is draining, it misses this renewal, and its streams
+                // close unless the client presents the token again, as it normally does.
                 Err(_) if !serving.contains(address) => {}
                 Err(error) => missing.push(format!("{address}: {}", https::root_cause(&*error))),
             }

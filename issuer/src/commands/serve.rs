@@ -284,6 +284,7 @@ impl Replica {
             revocations: Arc::clone(&app.revocations),
             metrics: Arc::clone(&app.metrics),
             is_new_installation: Arc::new(is_new_installation.into()),
+            is_draining: self.drain_signal.subscribe(),
             heartbeats: self.workers.heartbeats.clone(),
             clock: targets.clock,
         });

@@ -17,6 +17,7 @@ use serde_json::Value;
 
 use super::Configuration;
 
+pub(crate) const KEY_SETTINGS: &str = "signer or marker.keys";
 /// Stands for the tokens that have only a MAC among the trusted keys.
 const MAC_TOKENS: &str = "mac-tokens";
 
@@ -66,7 +67,8 @@ impl StreamPolicy {
 
     /// Names a setting with which `other` may close a stream that this policy keeps open.
     pub(crate) fn stricter_setting(&self, other: &Self, now: Timestamp) -> Option<&'static str> {
-        let has_removed_key = !self.trusted_keys(now).is_subset(&other.trusted_keys(now));
+        // A replica that has failed to load a new key would hold up the rotation.
+        let has_other_keys = self.trusted_keys(now) != other.trusted_keys(now);
         let has_fewer_bearer_tokens = [false, true].into_iter().any(|is_scoped| {
             self.bearer_tokens.allows(is_scoped) && !other.bearer_tokens.allows(is_scoped)
         });
@@ -77,7 +79,7 @@ impl StreamPolicy {
                 "authentication.jwt",
                 !self.clients.is_subset(&other.clients),
             ),
-            ("signer or marker.keys", has_removed_key),
+            (KEY_SETTINGS, has_other_keys),
             ("gateway.bearerTokens", has_fewer_bearer_tokens),
             ("recording", other.recording != self.recording),
             (

@@ -14,7 +14,6 @@ use super::{Interruption, until_unconfirmed};
 use crate::kubernetes::in_cluster;
 use crate::kubernetes::pod::{self, Pod};
 
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time for telling the users and writing the last records, before the kubelet kills the
 /// process.
 const EXIT_MARGIN: Duration = Duration::from_secs(10);
@@ -41,10 +40,7 @@ impl OwnPod {
             return Ok(None);
         };
 
-        let mut config = Config::incluster()?;
-        config.read_timeout = Some(REQUEST_TIMEOUT);
-        config.connect_timeout = Some(REQUEST_TIMEOUT);
-        let pods = pod::api(in_cluster::client(config)?);
+        let pods = pod::api(in_cluster::polling_client(Config::incluster()?)?);
         Ok(Some(Self { pods, name }))
     }
 

@@ -13,6 +13,14 @@ use tower::service_fn;
 /// Longer than the API server's own timeout. Without it, one write to a frozen server would stop
 /// the task that sent it for good.
 const READ_TIMEOUT: Duration = Duration::from_secs(90);
+/// For a request that is repeated every few seconds.
+const POLL_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(crate) fn polling_client(mut config: Config) -> Result<Client, kube::Error> {
+    config.read_timeout = Some(POLL_TIMEOUT);
+    config.connect_timeout = Some(POLL_TIMEOUT);
+    client(config)
+}
 
 /// Like kube's `Client::try_from`, which would keep using a connection to a failed API server.
 pub(crate) fn client(mut config: Config) -> Result<Client, kube::Error> {

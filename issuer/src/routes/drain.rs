@@ -8,7 +8,6 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::{Extension, Json, Router};
 use gatepass_enforcement::gateway::Gateway;
 
-use super::problem::Problem;
 use super::replicas::{as_replica, require_replica};
 use super::{replica_routes, with_common_layers};
 use crate::app::App;
@@ -18,16 +17,18 @@ use crate::peers::{self, REPLICA_ID, Responses};
 /// A draining replica does not serve this path, so two of them cannot confirm each other's policy.
 pub(super) const POLICY_PATH: &str = "/v1/stream-policy/here";
 
-/// `POST /v1/stream-policy/here`: returns this replica's ID and policy to a draining replica.
+/// `POST /v1/stream-policy/here`: returns this replica's ID and policy to a draining replica. A
+/// caller with another marker key gets no policy. An error would look like an outage to it.
 pub(super) async fn stream_policy(
     State(app): State<Arc<App>>,
     headers: HeaderMap,
-) -> Result<Json<(u64, StreamPolicy)>, Problem> {
-    require_replica(&app, &headers)?;
-    Ok(Json((*REPLICA_ID, app.config.load().stream_policy.clone())))
+) -> Json<(u64, Option<StreamPolicy>)> {
+    let is_replica = require_replica(&app, &headers).is_ok();
+    let policy = is_replica.then(|| app.config.load().stream_policy.clone());
+    Json((*REPLICA_ID, policy))
 }
 
-pub(crate) async fn query_stream_policies(app: &App) -> Responses<StreamPolicy> {
+pub(crate) async fn query_stream_policies(app: &App) -> Responses<Option<StreamPolicy>> {
     let config = app.config.load_full();
     let query = peers::post(POLICY_PATH, &());
     let query = as_replica(query, &config.cluster, (app.clock)());

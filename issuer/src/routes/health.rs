@@ -14,6 +14,7 @@ use gatepass_enforcement::metrics::{self, Metrics};
 use gatepass_transport::server::Readiness;
 use gatepass_transport::workers::Heartbeats;
 use serde::Serialize;
+use tokio::sync::watch;
 
 use crate::config::active::SharedConfig;
 use crate::config::expiry::Expiry;
@@ -34,6 +35,7 @@ pub struct Health {
     /// True while a new installation has not yet fetched the keys of all its identity providers. No
     /// user depends on the installation yet, so it can safely report that it is not ready.
     pub is_new_installation: Arc<AtomicBool>,
+    pub is_draining: watch::Receiver<bool>,
     pub heartbeats: Heartbeats,
     pub clock: Clock,
 }
@@ -133,7 +135,12 @@ async fn serve_readiness(State(health): State<Health>) -> Response {
 
 async fn serve_metrics(State(health): State<Health>) -> Response {
     let now = (health.clock)();
-    update_gauges(&health, now);
+    if *health.is_draining.borrow() {
+        health.metrics.state.clear_problems();
+    } else {
+        update_gauges(&health, now);
+    }
+
     let text = health.metrics.render(&health.revocations, now);
     ([(header::CONTENT_TYPE, metrics::MEDIA_TYPE)], text).into_response()
 }

@@ -3,13 +3,14 @@
 use std::fs;
 use std::time::Duration;
 
+use data_encoding::BASE64;
 use harness::client::machine::Machine;
 use harness::client::stream::{Stream, StreamKind};
 use harness::idp::Idp;
 use harness::issuer::{Issuer, IssuerSetup, Replica};
 use harness::kubernetes::node::Node;
 use harness::net::http::Http;
-use harness::system::process::{until, within};
+use harness::system::process::{until, within, write_secret};
 use harness::system::test_dirs::TestDirs;
 use serde_json::json;
 
@@ -103,6 +104,14 @@ fn drain_serves_no_user_and_ends_when_it_must() {
         .issuer
         .edit(|config| config["session"]["maxAge"] = "6h".into());
     assert_drain_ends(replica, shell, "another value of session.maxAge");
+
+    let (replica, shell) = fixture.drain("old-key", "1h");
+    let new_key = fixture.issuer.dir().join("new-marker.key");
+    write_secret(&new_key, &BASE64.encode(&[7; 32]));
+    fixture
+        .issuer
+        .edit(|config| config["marker"]["keys"] = json!([new_key]));
+    assert_drain_ends(replica, shell, "another value of signer or marker.keys");
 }
 
 #[test]

@@ -29,6 +29,24 @@ impl StateGauges {
         }
     }
 
+    /// A draining replica's configuration is outdated and cannot be corrected, so it must raise no
+    /// alert.
+    pub fn clear_problems(&self) {
+        self.rotation_step.clear();
+        self.certificate_expiry.set(i64::MAX);
+
+        for gauge in [
+            &self.key_sync_failing,
+            &self.configuration_refused,
+            &self.expiring_certificates,
+            &self.certificate_untrusted,
+            &self.failing_providers,
+            &self.impersonation_denied,
+        ] {
+            gauge.set(0);
+        }
+    }
+
     pub(super) fn register(&self, registry: &mut Registry) {
         let help =
             "1 for the step of the key rotation that this replica has loaded, and 0 for the others";

@@ -43,8 +43,12 @@ impl DrainSignal {
         self.0.send_replace(true);
     }
 
+    pub(super) fn subscribe(&self) -> watch::Receiver<bool> {
+        self.0.subscribe()
+    }
+
     pub(super) fn wait(&self) -> impl Future<Output = ()> + use<> {
-        wait_for_stop(self.0.subscribe())
+        wait_for_stop(self.subscribe())
     }
 
     /// Runs `before` until the drain begins, and then `during`.

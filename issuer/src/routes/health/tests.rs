@@ -41,6 +41,7 @@ fn start_replica(mode: Mode) -> Replica {
         revocations,
         metrics: Arc::default(),
         is_new_installation: Arc::default(),
+        is_draining: watch::channel(false).1,
         heartbeats: Heartbeats::default(),
         clock: Arc::new(move || Timestamp::from_unix(now.load(Ordering::Relaxed))),
     };
@@ -200,4 +201,22 @@ async fn serves_openmetrics() {
         text.contains("\ngatepass_revocation_view_age_seconds 2.0\n"),
         "{text}"
     );
+}
+
+#[tokio::test]
+async fn draining_replica_reports_no_problem_of_its_configuration() {
+    let mut replica = start_replica(Mode::BestEffort);
+    let status = &replica.health.config_status;
+    status.rcu(|status| ConfigurationStatus {
+        refused: true,
+        ..ConfigurationStatus::clone(status)
+    });
+
+    for (is_draining, value) in [(false, 1), (true, 0)] {
+        replica.health.is_draining = watch::channel(is_draining).1;
+
+        let text = String::from_utf8(replica.get("/metrics").await.2).unwrap();
+        let expected = format!("\ngatepass_configuration_refused {value}\n");
+        assert!(text.contains(&expected), "{text}");
+    }
 }
