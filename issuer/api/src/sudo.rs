@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::Token;
 
-/// How a problem's `detail` begins if the cluster defines no roles. Clients may match this text, so
-/// it is part of the protocol.
+/// How a problem's `detail` begins if the cluster defines no roles. Other refusals have the same
+/// error code, so the text is part of the protocol.
 pub const NO_ROLES: &str = "this cluster has no roles";
 
 /// The prefix of the group that a role grants. The role's name follows.

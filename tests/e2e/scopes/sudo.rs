@@ -372,6 +372,7 @@ fn reports_missing_sudo_request_crd() {
         .cluster
         .admin_ok(&["delete", "crd", "sudorequests.gatepass.dev"]);
     run_gatepass(&alice, "sudo --reason INC-1").expect_refused(&["deploy/chart/crds"]);
+    run_gatepass(&alice, "requests --all-contexts").expect_failure_report(&["deploy/chart/crds"]);
     let mut check = Command::new(binary("gatepass-issuer"));
     check
         .args(["check", "--online", "--config"])

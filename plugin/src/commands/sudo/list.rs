@@ -2,14 +2,14 @@
 
 use std::io::Write;
 
-use gatepass_api::Code;
-use gatepass_api::sudo::{Action, SudoRequest};
+use gatepass_api::sudo::{Action, NO_ROLES, SudoRequest};
 use gatepass_client::auth::batch::Batch;
 use gatepass_client::auth::context::AuthContext;
 use gatepass_client::auth::credential_renewal::with_session;
 use gatepass_client::auth::exchange::require_scope;
 use gatepass_client::auth::login::ensure_trusted;
 use gatepass_client::error::Error;
+use gatepass_client::issuer::IssuerError;
 use gatepass_client::session::Session;
 
 use super::call::{call, send, without_generic_hint};
@@ -67,9 +67,13 @@ pub fn cells(request: &SudoRequest) -> [String; 8] {
 /// has none.
 pub async fn fetch(ctx: &AuthContext<'_>, batch: &Batch) -> Result<Vec<SudoRequest>, Error> {
     match try_fetch(ctx, batch).await {
-        // A gateway advertises `sudo` even without roles. Every user may list, so this code has no
-        // other cause here.
-        Err(Error::Issuer(error)) if error.code() == Some(&Code::NotPermitted) => Ok(Vec::new()),
+        // A gateway advertises `sudo` even without roles. The code does not tell that from a
+        // missing CRD, which must be reported.
+        Err(Error::Issuer(IssuerError::Refused(refusal)))
+            if refusal.problem.detail.starts_with(NO_ROLES) =>
+        {
+            Ok(Vec::new())
+        }
         result => result.map_err(without_generic_hint),
     }
 }
