@@ -2,10 +2,15 @@
 //!
 //! The shell sets each variable again after it has read those files. It takes the value from a
 //! second variable, so that nothing needs quoting. The user can still change a variable later.
+//! A shell with a prompt then prints a [`WARNING`].
 //!
-//! Agents run each command in a new login shell, so every program gets `BASH_ENV` and `ZDOTDIR`,
-//! through which bash and zsh read our [`HOOKS`] at any depth. Fish and an interactive bash have no
-//! such variable, and get an argument if they are the program itself.
+//! Agents run each command in a new login shell, so bash and zsh read our [`HOOKS`] at any depth,
+//! through `BASH_ENV` and `ZDOTDIR`. Dotfiles and installers use `ZDOTDIR` too, so a program gets
+//! it only if it may be needed. Fish and an interactive bash have no such variable, and get an
+//! argument if they are the program itself.
+//!
+//! The hooks guard against mistakes. A further habit of a shell belongs in the manual's limits, and
+//! gets no special case here.
 
 use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
@@ -21,11 +26,22 @@ use super::credential_dir::{CredentialDir, CredentialDirError};
 /// The prefix of the second variables, and of the others that the hooks read.
 const PREFIX: &str = "KUBECTL_GATEPASS_SHELL_";
 
+/// What a shell prints when `KUBECONFIG` no longer has its scoped value. The command also works in
+/// fish.
+const WARNING: &str = "kubectl-gatepass: KUBECONFIG has changed, so commands in this shell may use \
+                       another cluster or other permissions\n\
+                       hint: to undo the change, run: \
+                       export KUBECONFIG=\"$KUBECTL_GATEPASS_SHELL_KUBECONFIG\"";
+
 const BASH_HOOK: &str = "bash_env";
+const INTERACTIVE_BASH_HOOK: &str = "bashrc";
+const FISH_HOOK: &str = "init.fish";
 const ZSH_FORWARD: &str = include_str!("shell/zsh_forward");
 /// The name and the text of each file in the hooks' directory.
-const HOOKS: [(&str, &str); 6] = [
+const HOOKS: [(&str, &str); 8] = [
     (BASH_HOOK, include_str!("shell/bash_env")),
+    (INTERACTIVE_BASH_HOOK, include_str!("shell/bashrc")),
+    (FISH_HOOK, include_str!("shell/init.fish")),
     (".zshenv", include_str!("shell/zshenv")),
     (".zprofile", ZSH_FORWARD),
     (".zshrc", ZSH_FORWARD),
@@ -53,29 +69,75 @@ pub(super) fn restore_after_startup(
     for (name, value) in variables {
         command.env(format!("{PREFIX}{name}"), value);
     }
+    command.env(format!("{PREFIX}WARNING"), WARNING);
+
+    // A top-level bash whose input is a socket, as Node.js gives it, takes its caller for an SSH
+    // server. It then reads `~/.bashrc` and skips `BASH_ENV`.
+    if !has_parent_shell(env) {
+        command.env("SHLVL", "1");
+    }
 
     let hooks = install_hooks(paths, dir)?;
-    take_over(command, "ZDOTDIR", hooks.as_os_str(), env);
     take_over(command, "BASH_ENV", &escape(&hooks.join(BASH_HOOK)), env);
+    let needs_zsh_hooks = zsh_may_change(&names, program_name, env);
+    if needs_zsh_hooks || program_name == "zsh" {
+        take_over(command, "ZDOTDIR", hooks.as_os_str(), env);
+    }
 
-    let script = |line: fn(&str) -> String| -> String { names.iter().copied().map(line).collect() };
     match program_name.to_str() {
         Some("bash") => {
-            let own_file = "if [ -e ~/.bashrc ]; then . ~/.bashrc; fi";
-            let exports = script(|name| format!("export {name}=\"${PREFIX}{name}\"\n"));
-            dir.write("bashrc", &format!("{own_file}\n{exports}"))?;
-            command.arg("--rcfile").arg(dir.path().join("bashrc"));
+            let hook = hooks.join(INTERACTIVE_BASH_HOOK);
+            command.arg("--rcfile").arg(hook);
         }
         Some("zsh") => {
             command.env(format!("{PREFIX}IS_FIRST"), "true");
+            if !needs_zsh_hooks {
+                // The hooks give `ZDOTDIR` back, unless a startup file does change a variable.
+                command.env(format!("{PREFIX}IS_TEMPORARY"), "true");
+            }
         }
         Some("fish") => {
-            let exports = script(|name| format!("set -gx {name} \"${PREFIX}{name}\"\n"));
-            command.arg("--init-command").arg(exports);
+            command.env(format!("{PREFIX}FISH_HOOK"), hooks.join(FISH_HOOK));
+            command.arg(format!("--init-command=source ${PREFIX}FISH_HOOK"));
         }
         _ => {}
     }
     Ok(())
+}
+
+fn has_parent_shell(env: &Environment) -> bool {
+    let level = env.var("SHLVL").and_then(|level| level.parse::<u32>().ok());
+    level.is_some_and(|level| level > 0)
+}
+
+/// Whether a zsh under the program may end up with another value in one of these variables.
+///
+/// At a terminal, the startup files have already run, so the environment shows what they export,
+/// also from the files that they source. Their text reveals a variable that the user has unset.
+fn zsh_may_change(names: &[&str], program_name: &OsStr, env: &Environment) -> bool {
+    let is_at_terminal = has_parent_shell(env) && env.var("TERM").is_some();
+    let is_any_set = names.iter().any(|name| env.var(name).is_some());
+    if !is_at_terminal || is_any_set {
+        return true;
+    }
+
+    let home = Path::new(env.var("HOME").unwrap_or_default());
+    let own_dir = env.var("ZDOTDIR").map_or(home, Path::new);
+    let mut files = Vec::new();
+    for name in ["zshenv", "zprofile", "zshrc", "zlogin"] {
+        files.push(own_dir.join(format!(".{name}")));
+        files.extend(["/etc", "/etc/zsh"].map(|dir| Path::new(dir).join(name)));
+    }
+    if program_name == "bash" {
+        // This file may end with `exec zsh`.
+        files.push(home.join(".bashrc"));
+    }
+
+    let mut contents = files.iter().filter_map(|file| fs::read(file).ok());
+    contents.any(|bytes| {
+        let text = String::from_utf8_lossy(&bytes);
+        names.iter().any(|name| text.contains(name))
+    })
 }
 
 /// Sets a variable, and passes the user's own value to the hook, which reads that file too. Inside

@@ -26,6 +26,9 @@ pub(super) fn logged_in(name: &'static str) -> (World, Machine) {
     let kubeconfig = alice.dir.join("kubeconfig").display().to_string();
     alice.set_env("OWN", &kubeconfig);
     alice.whoami();
+
+    // Otherwise, fish parses every manual page in the background, and keeps the terminal open.
+    alice.set_env("FISH_UNIT_TESTS_RUNNING", "1");
     (world, alice)
 }
 

@@ -1,6 +1,8 @@
 //! Agents run each command in a new login shell, whose startup files may set `KUBECONFIG`.
 
 use std::fs;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
 
 use harness::client::machine::{CommandOutput, Machine};
 use harness::system::netns::require_namespaces;
@@ -9,12 +11,12 @@ use harness::system::process::write_atomically;
 use super::environment::logged_in;
 use crate::assertions::assert_contains;
 
-const LEND: &str = "lend --read";
-const SUDO: &str = "sudo --reason=test";
-const CONTEXT: &str = "kubectl config current-context";
+pub(super) const LEND: &str = "lend --read";
+pub(super) const SUDO: &str = "sudo --reason=test";
+pub(super) const CONTEXT: &str = "kubectl config current-context";
 
 /// Writes a startup file that selects the user's own kubeconfig, and prints its own name.
-fn write_startup_file(machine: &Machine, name: &str) {
+pub(super) fn write_startup_file(machine: &Machine, name: &str) {
     let path = machine.command("true");
     let path = path.get_envs().find(|(name, _)| *name == "PATH");
     let path = path.and_then(|(_, value)| value).expect("a PATH").display();
@@ -31,7 +33,7 @@ fn run_under(machine: &Machine, gatepass_args: &str, script: &str) -> CommandOut
 }
 
 /// The script's output, with the role's context shortened to `sudo`.
-fn words_under(machine: &Machine, gatepass_args: &str, script: &str) -> String {
+pub(super) fn words_under(machine: &Machine, gatepass_args: &str, script: &str) -> String {
     let output = run_under(machine, gatepass_args, script).expect_ok().stdout;
     let words = output.split_whitespace();
     let words = words.map(|word| word.split_once('-').map_or(word, |(first, _)| first));
@@ -101,6 +103,37 @@ fn bash_script_does_not_notice_the_hook() {
     assert_eq!(with_hook.stdout, without_hook.expect_ok().stdout);
 }
 
+/// Node.js gives its children a socket as input, and agents start their servers without `SHLVL`.
+#[test]
+fn bash_does_not_take_its_caller_for_an_ssh_server() {
+    let (_world, alice) = logged_in("socket");
+    write_startup_file(&alice, ".exports");
+    write_atomically(&alice.dir.join("home/.bashrc"), ". ~/.exports\n");
+
+    for level in [None, Some("0")] {
+        let (input, _peer) = UnixStream::pair().expect("a pair of sockets");
+        let mut command = alice.command("kubectl-gatepass");
+        command
+            .args(["lend", "--read", "--", "env", "bash", "-c", CONTEXT])
+            .envs(level.map(|level| ("SHLVL", level)))
+            .stdin(OwnedFd::from(input));
+
+        assert_eq!(alice.run(&mut command).expect_ok().stdout, "lent\n");
+    }
+}
+
+#[test]
+fn bash_finds_the_hook_in_a_directory_with_special_characters() {
+    let (_world, mut alice) = logged_in("special-characters");
+    write_startup_file(&alice, ".profile");
+    let state = alice.dir.join(r#"$state `of` "alice\"#);
+    alice.set_env("XDG_STATE_HOME", &state.display().to_string());
+    alice.whoami();
+
+    let script = format!("bash -lc '{CONTEXT}'");
+    assert_eq!(words_under(&alice, LEND, &script), ".profile lent");
+}
+
 /// macOS has no `/proc`, from which bash could read the value that it was started with.
 #[test]
 fn bash_does_not_guess_the_cluster_for_a_role() {
@@ -159,6 +192,9 @@ fn zsh_keeps_a_kubeconfig_that_its_caller_chose() {
         let script = format!("KUBECONFIG=chosen zsh {flags} 'echo $KUBECONFIG'");
         assert_eq!(words_under(&alice, SUDO, &script), "chosen");
     }
+
+    let reload = "zsh -c 'KUBECONFIG=chosen; . $ZDOTDIR/.zshrc; echo $KUBECONFIG'";
+    assert_eq!(words_under(&alice, SUDO, reload), "chosen");
 }
 
 /// Codex reads `$ZDOTDIR/.zshrc` itself, and keeps the resulting variables for all later commands.
@@ -178,6 +214,41 @@ fn zsh_finds_the_users_files_through_zdotdir() {
         let script = format!("zsh -lc '{command}'");
         assert_eq!(words_under(&alice, LEND, &script), "zsh/.zshrc lent");
     }
+}
+
+/// An editor points `ZDOTDIR` at files of its own, which read the user's from the previous value.
+#[test]
+#[ignore = "tools: needs zsh"]
+fn zsh_keeps_the_access_under_an_editors_wrapper() {
+    let (_world, alice) = logged_in("zsh-editor");
+    let editor = alice.dir.join("home/editor");
+    fs::create_dir(&editor).expect("the home directory is writable");
+    let zshenv = "own=$ZDOTDIR ZDOTDIR=$USERS; . $USERS/.zshenv; USERS=$ZDOTDIR ZDOTDIR=$own\n";
+    write_atomically(&editor.join(".zshenv"), zshenv);
+    write_atomically(&editor.join(".zshrc"), "ZDOTDIR=$USERS; . $USERS/.zshrc\n");
+    write_startup_file(&alice, ".zshrc");
+
+    for shell in ["zsh -i <typed", "zsh -ic '. ./typed'"] {
+        let script =
+            format!("echo '{CONTEXT}' >typed; USERS=$ZDOTDIR ZDOTDIR=~/editor setsid {shell}");
+        assert_eq!(words_under(&alice, LEND, &script), ".zshrc lent");
+    }
+}
+
+#[test]
+#[ignore = "tools: needs zsh"]
+fn zsh_survives_reading_the_hooks_out_of_order() {
+    let (_world, alice) = logged_in("zsh-order");
+    write_atomically(
+        &alice.dir.join("home/.zshenv"),
+        "echo own; . $HOOKS/.zshenv\n",
+    );
+
+    let leads_back = format!("HOOKS=$ZDOTDIR zsh -c '{CONTEXT}' 2>&1");
+    assert_eq!(words_under(&alice, LEND, &leads_back), "own lent");
+
+    let skips_zshenv = format!("zsh -fc '. $ZDOTDIR/.zshrc; {CONTEXT}' 2>&1");
+    assert_eq!(words_under(&alice, LEND, &skips_zshenv), "lent");
 }
 
 /// A signal for the shell must reach its command, as when an agent's timeout ends it.
