@@ -11,4 +11,5 @@ mod delegation;
 pub mod gateway;
 pub mod program;
 mod shell;
+mod startup_files;
 pub mod terraform;

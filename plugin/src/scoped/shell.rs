@@ -6,8 +6,8 @@
 //!
 //! Agents run each command in a new login shell, so bash and zsh read our [`HOOKS`] at any depth,
 //! through `BASH_ENV` and `ZDOTDIR`. Dotfiles and installers use `ZDOTDIR` too, so a program gets
-//! it only if it may be needed. Fish and an interactive bash have no such variable, and get an
-//! argument if they are the program itself.
+//! it only if it [may be needed](zsh_may_change). Fish and an interactive bash have no such
+//! variable, and get an argument if they are the program itself.
 //!
 //! The hooks guard against mistakes. A further habit of a shell belongs in the manual's limits, and
 //! gets no special case here.
@@ -22,6 +22,7 @@ use gatepass_client::os::paths::{Paths, create_private_dir};
 use tokio::process::Command;
 
 use super::credential_dir::{CredentialDir, CredentialDirError};
+use super::startup_files::{has_parent_shell, zsh_may_change};
 
 /// The prefix of the second variables, and of the others that the hooks read.
 const PREFIX: &str = "KUBECTL_GATEPASS_SHELL_";
@@ -103,41 +104,6 @@ pub(super) fn restore_after_startup(
         _ => {}
     }
     Ok(())
-}
-
-fn has_parent_shell(env: &Environment) -> bool {
-    let level = env.var("SHLVL").and_then(|level| level.parse::<u32>().ok());
-    level.is_some_and(|level| level > 0)
-}
-
-/// Whether a zsh under the program may end up with another value in one of these variables.
-///
-/// At a terminal, the startup files have already run, so the environment shows what they export,
-/// also from the files that they source. Their text reveals a variable that the user has unset.
-fn zsh_may_change(names: &[&str], program_name: &OsStr, env: &Environment) -> bool {
-    let is_at_terminal = has_parent_shell(env) && env.var("TERM").is_some();
-    let is_any_set = names.iter().any(|name| env.var(name).is_some());
-    if !is_at_terminal || is_any_set {
-        return true;
-    }
-
-    let home = Path::new(env.var("HOME").unwrap_or_default());
-    let own_dir = env.var("ZDOTDIR").map_or(home, Path::new);
-    let mut files = Vec::new();
-    for name in ["zshenv", "zprofile", "zshrc", "zlogin"] {
-        files.push(own_dir.join(format!(".{name}")));
-        files.extend(["/etc", "/etc/zsh"].map(|dir| Path::new(dir).join(name)));
-    }
-    if program_name == "bash" {
-        // This file may end with `exec zsh`.
-        files.push(home.join(".bashrc"));
-    }
-
-    let mut contents = files.iter().filter_map(|file| fs::read(file).ok());
-    contents.any(|bytes| {
-        let text = String::from_utf8_lossy(&bytes);
-        names.iter().any(|name| text.contains(name))
-    })
 }
 
 /// Sets a variable, and passes the user's own value to the hook, which reads that file too. Inside

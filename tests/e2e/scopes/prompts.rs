@@ -19,7 +19,10 @@ const UNDO: &str = r#"export KUBECONFIG="$KUBECTL_GATEPASS_SHELL_KUBECONFIG""#;
 /// Types the lines and `exit` in the shell of `sudo`, and returns what the terminal displayed.
 fn type_in(machine: &Machine, shell: &str, lines: &[&str]) -> String {
     let mut command = machine.command("kubectl-gatepass");
-    command.args(SUDO.split(' ')).args(["--", shell]);
+    command
+        .args(SUDO.split(' '))
+        .arg("--")
+        .args(shell.split(' '));
     let mut terminal = Terminal::start(&command);
     terminal.wait_for("exits");
 
@@ -140,6 +143,34 @@ fn zsh_has_the_role_if_bashrc_hands_over_to_it() {
     write_dotfile(&alice, ".bashrc", CHANGE);
     let chosen = "KUBECONFIG=chosen zsh -c 'echo value=$KUBECONFIG'";
     assert_contains(&type_in(&alice, "bash", &[chosen]), "value=chosen");
+
+    // That also holds under a program that replaces bash, and so inherits its variables.
+    write_dotfile(&alice, ".bashrc", &format!("{CHANGE}; exec sh"));
+    assert_contains(&type_in(&alice, "bash", &[chosen]), "value=chosen");
+}
+
+#[test]
+#[ignore = "tools: needs zsh"]
+fn zsh_warns_before_its_first_prompt_if_it_lacks_the_role() {
+    let (_world, alice) = without_kubeconfig("child-of-bashrc");
+    write_dotfile(&alice, ".zshrc", "");
+    write_dotfile(&alice, ".bashrc", &format!("{CHANGE}; zsh; exit"));
+
+    assert_eq!(count_warnings(&type_in(&alice, "bash", &[])), 1);
+}
+
+#[test]
+#[ignore = "tools: needs zsh"]
+fn login_zsh_has_the_role_when_zshrc_hands_over_to_another_shell() {
+    let (_world, alice) = without_kubeconfig("exec-from-zsh");
+    write_startup_file(&alice, ".zprofile");
+    write_dotfile(&alice, ".zshrc", "exec sh");
+    assert_has_role(&alice, "zsh -l", &[]);
+
+    // Reading that file again leaves the hooks in place for the next shell.
+    write_dotfile(&alice, ".zshrc", "");
+    let reload = [". $ZDOTDIR/.zprofile", "exec zsh -l"];
+    assert_has_role(&alice, "zsh -l", &reload);
 }
 
 #[test]
@@ -147,8 +178,9 @@ fn zsh_has_the_role_if_bashrc_hands_over_to_it() {
 fn zsh_keeps_the_role_when_it_restarts() {
     let (_world, alice) = without_kubeconfig("exec-zsh");
     write_startup_file(&alice, ".exports");
+    let hidden = "file=~/.exports; . $file";
 
-    for zshrc in [CHANGE, ". ~/.exports", ". ~/.exports; precmd_functions=()"] {
+    for zshrc in [CHANGE, hidden, &format!("{hidden}; precmd_functions=()")] {
         write_dotfile(&alice, ".zshrc", zshrc);
         assert_has_role(&alice, "zsh", &["exec zsh"]);
     }
@@ -189,16 +221,22 @@ fn zsh_keeps_the_history_in_the_home_directory_on_macos() {
 
     // This `zsh` sees that directory in place of the system's, in a mount namespace of its own.
     let zsh = program("zsh");
-    let start = format!("mount --bind etc /etc/zsh; exec {}", zsh.display());
-    let script = format!("#!/bin/sh\nexec unshare --map-root-user --mount sh -ec '{start}'");
+    let start = format!("mount --bind etc /etc/zsh; exec {} \"$@\"", zsh.display());
+    let script =
+        format!("#!/bin/sh\nexec unshare --map-root-user --mount sh -ec '{start}' sh \"$@\"");
     write_dotfile(&alice, "zsh", &script);
     alice
         .run(alice.command("chmod").args(["+x", "zsh"]))
         .expect_ok();
 
-    for kubeconfig in ["", ".kube/config"] {
+    for (kubeconfig, shell) in [
+        ("", "./zsh"),
+        ("", "./zsh -l"),
+        (".kube/config", "./zsh"),
+        (".kube/config", "./zsh -l"),
+    ] {
         alice.set_env("KUBECONFIG", kubeconfig);
-        assert_has_role(&alice, "./zsh", &[]);
+        assert_has_role(&alice, shell, &[]);
 
         let history = fs::read_to_string(home.join(".zsh_history"));
         assert_contains(&history.expect("the history is at home"), CONTEXT);
