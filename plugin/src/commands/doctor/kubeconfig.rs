@@ -441,7 +441,7 @@ fn describe_identity(context: &str, review: &[u8]) -> CheckResult {
 fn describe_failure(context: &str, uses_gateway: bool, error: KubectlError) -> CheckResult {
     let hint = failure_hint(error.failure(), uses_gateway);
     let text = match error {
-        KubectlError::Failed(stderr) => stderr,
+        KubectlError::Failed(stderr) => without_leading_log(&stderr),
         KubectlError::Timeout(_) => error.to_string(),
         KubectlError::Spawn(_) => return CheckResult::failed(CHECK, error.to_string(), hint),
     };
@@ -456,6 +456,12 @@ fn describe_failure(context: &str, uses_gateway: bool, error: KubectlError) -> C
     };
     let context = Escaped(context);
     CheckResult::failed(CHECK, format!("context {context}: {message}"), hint)
+}
+
+/// The plugin's log may precede its error. Only the log's lines begin with a timestamp.
+fn without_leading_log(stderr: &str) -> String {
+    let is_log = |line: &&str| line.starts_with(|first: char| first.is_ascii_digit());
+    stderr.split_inclusive('\n').skip_while(is_log).collect()
 }
 
 fn failure_hint(failure: Failure, uses_gateway: bool) -> &'static str {

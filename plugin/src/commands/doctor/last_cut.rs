@@ -1,5 +1,6 @@
 //! Asks a gateway why it last closed one of the user's streams, and when its replicas started.
-//! The request is signed with the session key, so it also works for a user who can no longer get a credential.
+//! The request is signed with the session key, so it also works for a user who can no longer get a
+//! credential.
 
 use gatepass_api::gateway::last_cut::{LastCutRequest, LastCutResponse};
 use gatepass_api::people::Cut;

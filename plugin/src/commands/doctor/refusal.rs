@@ -4,6 +4,7 @@
 use gatepass_client::auth::context::AuthContext;
 use gatepass_client::auth::credential_renewal::replace;
 use gatepass_client::auth::login::check_settings;
+use gatepass_client::auth::streams::needs_user;
 use gatepass_client::error::Error;
 use gatepass_client::store::Store;
 
@@ -24,7 +25,7 @@ pub(super) enum Verdict {
 pub(super) async fn ask_issuer(target: &Target, store: &Store, system: &System<'_>) -> Verdict {
     match Box::pin(renew(target, store, system)).await {
         Ok(()) => Verdict::Renewed,
-        Err(error) if is_refusal(&error) => Verdict::Refused(error),
+        Err(error) if needs_user(&error) => Verdict::Refused(error),
         Err(error) => {
             tracing::info!(%error, "cannot renew the refused credential");
             Verdict::Unknown
@@ -46,12 +47,4 @@ async fn renew(target: &Target, store: &Store, system: &System<'_>) -> Result<()
 
     let lock = ctx.lock_credential().await?;
     replace(ctx, ctx.clock.now(), lock).await.map(drop)
-}
-
-fn is_refusal(error: &Error) -> bool {
-    match error {
-        Error::Issuer(error) => error.is_permanent(),
-        Error::LoginRequired { .. } | Error::RejectedAfterLogin(_) => true,
-        _ => false,
-    }
 }
