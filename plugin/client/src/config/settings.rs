@@ -241,10 +241,10 @@ impl TargetOptions {
     }
 }
 
-/// The merged settings of one command. They do not change after they are built.
 /// Set for a kubectl that the plugin runs for a check, whose messages the user does not see.
 pub const NO_LOGIN_VARIABLE: &str = "KUBECTL_GATEPASS_NO_LOGIN";
 
+/// The merged settings of one command. They do not change after they are built.
 #[derive(Debug)]
 pub struct Settings {
     pub issuer: Option<IssuerUrl>,

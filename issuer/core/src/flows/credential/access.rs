@@ -77,8 +77,8 @@ impl AccessDenied {
         "revocations-unavailable",
     ];
 
-    /// For a reader who asks later. A block may have followed a revocation by then, so this does not
-    /// suggest a login after one.
+    /// The reason for a reader who asks later. A block may have followed a revocation by then, so
+    /// this does not suggest a login after one.
     pub fn reason(&self) -> String {
         let mut denied = self.clone();
         if let Self::Revoked { reason, .. } = &mut denied

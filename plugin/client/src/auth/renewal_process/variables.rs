@@ -58,7 +58,7 @@ mod tests {
     use crate::os::paths::Paths;
 
     /// The variables that the settings read, but that make no difference to a renewal process.
-    const NOT_NEEDED: [&str; 13] = [
+    const NOT_NEEDED: [&str; 14] = [
         // Its command line has the issuer and the profile, and the CA is pinned.
         "GATEPASS_ISSUER",
         "GATEPASS_ISSUER_CA",
@@ -71,6 +71,7 @@ mod tests {
         // It never starts a login.
         "BROWSER",
         "DISPLAY",
+        "KUBECTL_GATEPASS_NO_LOGIN",
         "KUBERLR_RESOLVING_VERSION",
         "SSH_CONNECTION",
         "WAYLAND_DISPLAY",
