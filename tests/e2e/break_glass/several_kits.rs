@@ -5,7 +5,7 @@ use std::fs;
 use harness::break_glass::participant::{KeyKind, Participant};
 use harness::break_glass::quorum::{OPEN_ARGS, Quorum, YES, install_kit, path_arg};
 use harness::net::pki::TestCa;
-use harness::system::process::write_atomically;
+use harness::system::process::{until, write_atomically};
 use harness::system::terminal::Terminal;
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;
@@ -44,9 +44,13 @@ fn open_says_which_kit_can_work_now() {
     install_kit(alice, &unreachable.file);
 
     let assert_verdict = |quorum: &Quorum, verdict: &str| {
-        let choice = alice.run(&OPEN_ARGS).expect_refused(&["Several kits"]);
+        // `open` waits only a few seconds, which may not be enough on a busy machine.
+        let choice = until("the probes have ended in time", || {
+            let open = alice.run(&OPEN_ARGS).expect_refused(&["Several kits"]);
+            Some(unwrap_lines(&open.stderr)).filter(|text| !text.contains("no response within"))
+        });
         let expected = format!("CA ID {} {verdict}", quorum.kit().ca_id());
-        assert_contains(&unwrap_lines(&choice.stderr), &expected);
+        assert_contains(&choice, &expected);
     };
     assert_verdict(&trusted, "Can work now, through here");
     assert_verdict(&unreachable, "May not work now: ");

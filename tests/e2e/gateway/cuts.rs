@@ -8,8 +8,8 @@ use harness::system::test_dirs::TestDirs;
 use harness::world::World;
 use serde_json::{Value, json};
 
-use super::last_cut::{doctor, start_watch};
-use super::renewal::{allow_watches, background_process, kill};
+use super::last_cut::{doctor, start_stream, start_watch};
+use super::renewal::{WATCH, allow_watches, background_process, kill};
 
 static DIRS: TestDirs = TestDirs::new("cuts");
 
@@ -19,12 +19,23 @@ struct Kind<'a> {
     user: &'static str,
     /// What `doctor`'s first line that is not `ok` must say.
     cause: &'a str,
+    /// What happens before the login.
+    prepare: Step<'a>,
+    /// kubectl's arguments.
+    stream: &'a [&'a str],
     cut: Step<'a>,
     /// What the user or the platform team must do besides running the suggested command.
     repair: Step<'a>,
 }
 
-const NOTHING: Step<'static> = &|_| {};
+const PLAIN: Kind<'static> = Kind {
+    user: "",
+    cause: "",
+    prepare: &|_| {},
+    stream: &WATCH,
+    cut: &|_| {},
+    repair: &|_| {},
+};
 
 fn log_in(user: &Machine) {
     user.gatepass(&["login"]).expect_ok();
@@ -45,7 +56,8 @@ fn new_user(world: &World, name: &'static str) -> Machine {
 
 /// Runs each command that a line suggests.
 fn follow_advice(user: &Machine, report: &[Value]) {
-    for advice in report.iter().filter_map(|line| line["next"].as_str()) {
+    let hints = report.iter().filter_map(|line| line["next"].as_str());
+    for advice in hints.flat_map(|hint| hint.split("; ")) {
         if let Some((_, command)) = advice.split_once("run: kubectl ") {
             user.kubectl(&Vec::from_iter(command.split(' ')))
                 .expect_ok();
@@ -99,73 +111,65 @@ fn cut_and_explain(world: &World, early_riser: Machine) {
         }
     };
     let idp = &world.idp;
+    let lent_watch = [&["gatepass", "lend", "--read", "--", "kubectl"], &WATCH[..]].concat();
 
     let kinds = [
         Kind {
             user: "session-expired",
             cause: "session has expired",
             cut: &|_| (world.issuer).edit(|config| config["session"]["maxAge"] = "30m".into()),
-            repair: NOTHING,
-        },
-        Kind {
-            user: "logged-out",
-            cause: "you are not logged in",
-            cut: &|user| drop(user.gatepass(&["logout"]).expect_ok()),
-            repair: NOTHING,
-        },
-        Kind {
-            user: "revoked",
-            cause: "access was revoked: lost laptop",
-            cut: &|_| operate(&["revoke", "--user=revoked", "--reason=lost laptop"]),
-            repair: NOTHING,
-        },
-        Kind {
-            user: "blocked",
-            cause: "access was revoked: on leave",
-            cut: &|_| operate(&["revoke", "--user=blocked", "--block", "--reason=on leave"]),
-            repair: &|_| operate(&["unrevoke", "--user=blocked"]),
+            ..PLAIN
         },
         Kind {
             user: "group-lost",
             cause: "your groups or username have changed",
             cut: &|_| idp.set_user("group-lost", &json!({"groups": ["cut-staff"]})),
-            repair: NOTHING,
+            ..PLAIN
         },
         Kind {
             user: "disabled",
             cause: "your session at the identity provider has ended",
             cut: &|_| idp.set(&json!({"disabled": ["disabled"]})),
             repair: &|_| idp.set(&json!({"disabled": []})),
+            ..PLAIN
         },
         Kind {
             user: "no-refresh-token",
             cause: "returned no refresh token",
-            cut: NOTHING,
-            repair: NOTHING,
+            prepare: &|_| idp.set(&json!({"askedOffline": true})),
+            cut: &|_| idp.set(&json!({"askedOffline": false})),
+            ..PLAIN
         },
         Kind {
             user: "asleep",
             cause: "its machine was asleep",
-            cut: &|user| signal_process("STOP", user),
+            cut: &|user| {
+                background_process(user);
+                signal_process("STOP", user);
+            },
             repair: &|user| signal_process("CONT", user),
+            ..PLAIN
         },
         Kind {
             user: "container-ended",
             cause: "its background process was stopped",
             cut: &|user| kill(background_process(user)),
-            repair: NOTHING,
+            ..PLAIN
         },
         Kind {
             user: "keyring-locked",
             cause: "the keyring is locked",
             cut: &Machine::lock_keyring,
             repair: &|user| user.signal_keyring("TERM"),
+            ..PLAIN
         },
         Kind {
             user: "key-unplugged",
             cause: "did not sign",
+            prepare: &|user| card.use_as_session_key(user),
             cut: &|_| drop(card.shell("mv tokens away")),
             repair: &|_| drop(card.shell("mv away tokens; ssh-add -e $MODULE; ssh-add -s $MODULE")),
+            ..PLAIN
         },
         Kind {
             user: "account-switched",
@@ -174,7 +178,7 @@ fn cut_and_explain(world: &World, early_riser: Machine) {
                 user.set_browser_user("alice");
                 log_in(user);
             },
-            repair: NOTHING,
+            ..PLAIN
         },
         Kind {
             user: "not-taken-over",
@@ -183,40 +187,76 @@ fn cut_and_explain(world: &World, early_riser: Machine) {
                 idp.revoke("not-taken-over");
                 log_in(user);
             },
-            repair: NOTHING,
+            ..PLAIN
+        },
+        Kind {
+            user: "lender",
+            cause: "that login has expired or was replaced",
+            stream: &lent_watch,
+            cut: &log_in,
+            ..PLAIN
+        },
+        // These cuts take effect at once, so they happen while the others' credentials expire.
+        Kind {
+            user: "logged-out",
+            cause: "you are not logged in",
+            cut: &|user| drop(user.gatepass(&["logout"]).expect_ok()),
+            ..PLAIN
+        },
+        Kind {
+            user: "revoked",
+            cause: "access was revoked: lost laptop",
+            cut: &|_| operate(&["revoke", "--user=revoked", "--reason=lost laptop"]),
+            ..PLAIN
+        },
+        Kind {
+            user: "blocked",
+            cause: "access was revoked: on leave",
+            cut: &|_| operate(&["revoke", "--user=blocked", "--block", "--reason=on leave"]),
+            repair: &|user| {
+                operate(&["unrevoke", "--user=blocked"]);
+                until("the block is lifted", || user.gatepass(&["login"]).ok);
+            },
+            ..PLAIN
         },
     ];
 
     let mut early_riser = Some(early_riser);
     let watches = kinds.each_ref().map(|kind| {
         let user = (early_riser.take()).unwrap_or_else(|| new_user(world, kind.user));
-        if kind.user == "key-unplugged" {
-            card.use_as_session_key(&user);
-        }
-        idp.set(&json!({"askedOffline": kind.user == "no-refresh-token"}));
-
-        let watch = start_watch(world, &user);
-        if kind.user != "no-refresh-token" {
-            background_process(&user);
-        }
+        (kind.prepare)(&user);
+        let watch = start_stream(world, &user, kind.stream);
         (kind.cut)(&user);
-        (user, watch)
+        (kind, user, watch)
     });
 
-    for (kind, (user, mut watch)) in kinds.iter().zip(watches) {
+    let diagnoses = watches.map(|(kind, user, mut watch)| {
         until(&format!("{}'s watch ends", kind.user), || {
             watch.exit_status()
         });
+        let mut problems = doctor(&user);
+        problems.retain(|line| line["state"] != "ok");
+        println!("{}: {:#}", kind.user, json!(problems));
+        (kind, user, problems)
+    });
 
-        let report = doctor(&user);
-        let first = report.iter().find(|line| line["state"] != "ok");
-        let names_cause = first.is_some_and(|line| line.to_string().contains(kind.cause));
-        assert!(names_cause, "{}: {report:#?}", kind.user);
+    for (kind, user, problems) in diagnoses {
+        let first = problems.first().map(Value::to_string).unwrap_or_default();
+        assert!(first.contains(kind.cause), "{}: {first}", kind.user);
 
         (kind.repair)(&user);
-        follow_advice(&user, &report);
+        follow_advice(&user, &problems);
         until(&format!("{} has access", kind.user), || {
-            user.kubectl(&["auth", "whoami"]).ok
+            // A login here would hide that `doctor` has not advised one.
+            let mut whoami = user.command("kubectl");
+            whoami.env("KUBECTL_GATEPASS_NO_LOGIN", "true");
+            let has_access = user.run(whoami.args(["auth", "whoami"])).ok;
+
+            // On a busy machine, a check may have timed out with the advice to try again.
+            if !has_access {
+                follow_advice(&user, &doctor(&user));
+            }
+            has_access
         });
     }
 }

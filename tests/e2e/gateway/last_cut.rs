@@ -34,6 +34,11 @@ fn last_cut(user: &Machine) -> Option<Value> {
 
 /// Logs in if necessary, and returns when the watch is open.
 pub(super) fn start_watch(world: &World, user: &Machine) -> RunningCommand {
+    start_stream(world, user, &WATCH)
+}
+
+/// Like [`start_watch`], with other arguments for kubectl.
+pub(super) fn start_stream(world: &World, user: &Machine, args: &[&str]) -> RunningCommand {
     let opened = || {
         let records = world.issuer.audit().into_iter();
         records
@@ -43,8 +48,8 @@ pub(super) fn start_watch(world: &World, user: &Machine) -> RunningCommand {
 
     user.whoami();
     let before = opened();
-    let watch = user.start_kubectl(&WATCH);
-    until("the watch is open", || opened() > before);
+    let watch = user.start_kubectl(args);
+    until("the stream is open", || opened() > before);
     watch
 }
 
@@ -184,13 +189,13 @@ fn start_times_and_plugin_versions_come_from_all_replicas() {
     });
 
     // One replica issues the certificate, and the other one gets kubectl's requests.
-    let rosa = administrator(&world, "rosa");
+    let rhea = administrator(&world, "rhea");
     world.issuer.forward_only_to(world.issuer.direct_port());
-    rosa.gatepass(&["login", &world.issuer.url]).expect_ok();
+    rhea.gatepass(&["login", &world.issuer.url]).expect_ok();
     world.issuer.forward_only_to(other.port);
 
     let version = env!("CARGO_PKG_VERSION");
-    let who = |args: &[&str]| rosa.gatepass(&[&["who"], args].concat()).expect_ok();
+    let who = |args: &[&str]| rhea.gatepass(&[&["who"], args].concat()).expect_ok();
     let activity = who(&["-o", "json"]).json();
     assert_eq!(activity["sessions"][0]["pluginVersion"], version);
     assert_contains(&who(&["-o", "wide"]).stdout, version);
@@ -203,7 +208,7 @@ fn start_times_and_plugin_versions_come_from_all_replicas() {
         assert_contains(&note, started[1].as_str().expect("a time"));
     }
 
-    let note = doctor_line(&rosa, "restarts").expect("a note");
+    let note = doctor_line(&rhea, "restarts").expect("a note");
     assert_eq!(note["state"], "ok");
     assert_contains(&note.to_string(), " ago. A restart");
 }
