@@ -183,7 +183,22 @@ fn starts_no_login() {
 fn fails_while_a_server_is_down() {
     let cluster = Cluster::start(&DIRS.dir("down-cluster"));
     let mut site = Site::start("down", &cluster);
-    cluster.without_api_server(|| site.assert_drills_fail("the cluster does not serve requests"));
+    // In this mode, a gateway issues nothing while it cannot read revocations.
+    (site.gateway).edit(|config| config["revocation"]["mode"] = "strict".into());
+    site.gateway.restart();
+    cluster.without_api_server(|| {
+        site.assert_drills_fail("the cluster does not serve requests");
+
+        // Without a cached credential, the issuer's refusal to issue one is the only sign.
+        for quorum in &site.quorums {
+            let machine = &quorum.participant("alice").machine;
+            until("the issuer's revocations are stale", || {
+                machine.forget_credential();
+                !machine.get_credential(&site.gateway).ok
+            });
+        }
+        site.assert_drills_fail("the cluster does not serve requests: the issuer");
+    });
     site.gateway.shut_down();
     site.assert_drills_fail("the gateway https://");
 
