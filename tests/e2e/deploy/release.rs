@@ -14,6 +14,7 @@ use harness::system::test_dirs::TestDirs;
 use serde_json::{Value, json};
 
 use super::helm::{prepare, set_up_user};
+use super::manual::{VALUES_FILE, block_with};
 use super::values::Rendered;
 
 static DIRS: TestDirs = TestDirs::new("release");
@@ -62,7 +63,8 @@ fn earlier_values_render_the_same_release() {
 #[ignore = "node: needs a node, Helm and git history"]
 fn upgrade_and_rollback_have_no_downtime() {
     let release = prepare("upgrade", 30_470);
-    let old_chart = extract_chart(releases::previous(), &DIRS.dir("upgrade"))
+    let dir = DIRS.dir("upgrade");
+    let old_chart = extract_chart(releases::previous(), &dir)
         .display()
         .to_string();
     let (old_image, old_issuer) = ("gatepass-issuer:previous", released("gatepass-issuer"));
@@ -80,22 +82,43 @@ fn upgrade_and_rollback_have_no_downtime() {
     ));
 
     release.kubectl("create clusterrolebinding upgrade-users --clusterrole=view --user=uma");
-    release.idp.set_user("uma", &json!({"groups": []}));
-    let uma = set_up_user(&release, "uma", &release.kubectl(CHECK_COMMAND));
+    let report = release.kubectl(CHECK_COMMAND);
+    let [uma, ulf] = ["uma", "ulf"].map(|user| {
+        release.idp.set_user(user, &json!({"groups": []}));
+        set_up_user(&release, user, &report)
+    });
     until("the binding takes effect", || {
         uma.kubectl(&["get", "pods"]).ok
     });
     let keys = release.keys();
 
+    // The first upgrade changes only the chart. The second one changes the image, and adds a rule
+    // that refuses a user and a value that the earlier chart lacks.
+    let upgrade = "helm upgrade gatepass deploy/chart --namespace upgrade --wait";
+    let later_values = "--set idp.requiredClaims.sub=uma,strategy.type=RollingUpdate";
+    let [save_values, go_back] = ["helm get values", "EARLIER"].map(|text| {
+        block_with("docs/upgrades.md", text)
+            .replace("--namespace gatepass", "--namespace upgrade")
+            .replace("EARLIER/", "")
+    });
+    let documented_return = format!(
+        "cd '{}'
+        {save_values}
+        sed -i -e 's/^image:.*/image: {old_image}/' -e '/^strategy:/,+1d' {VALUES_FILE}
+        {go_back}",
+        dir.display()
+    );
+
     let clients = GoClient::start(&uma, &["10"]);
-    // The first upgrade changes only the chart, and the second one only the image.
-    let upgrade = "upgrade gatepass deploy/chart";
-    for (command, image) in [
+    for (commands, image) in [
         (format!("{upgrade} --reuse-values"), old_image),
-        (format!("{upgrade} {old_values}"), ISSUER_IMAGE),
-        ("rollback gatepass 1".to_owned(), old_image),
+        (
+            format!("{upgrade} {old_values} {later_values}"),
+            ISSUER_IMAGE,
+        ),
+        (documented_return, old_image),
     ] {
-        release.shell(&format!("helm {command} --namespace upgrade --wait"));
+        release.shell(&commands);
 
         release.wait_for_pods(2);
         let pods = release.get("pods --selector app.kubernetes.io/name=gatepass");
@@ -110,6 +133,8 @@ fn upgrade_and_rollback_have_no_downtime() {
     clients.expect_no_failure();
     assert_eq!(release.keys(), keys);
     assert_eq!(uma.opened_urls().len(), 1, "one login is enough");
+    ulf.kubectl(&["get", "pods"])
+        .expect_refused(&["claim_rule_failed"]);
 }
 
 /// Starts the registry program `server` on a loopback port, with its files in `dir`.
