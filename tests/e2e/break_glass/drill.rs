@@ -183,6 +183,9 @@ fn starts_no_login() {
 fn fails_while_a_server_is_down() {
     let cluster = Cluster::start(&DIRS.dir("down-cluster"));
     let mut site = Site::start("down", &cluster);
+    // In this mode, a gateway issues nothing while it cannot read revocations.
+    (site.gateway).edit(|config| config["revocation"]["mode"] = "strict".into());
+    site.gateway.restart();
     cluster.without_api_server(|| {
         site.assert_drills_fail("the cluster does not serve requests");
 

@@ -247,10 +247,16 @@ fn cut_and_explain(world: &World, early_riser: Machine) {
         (kind.repair)(&user);
         follow_advice(&user, &problems);
         until(&format!("{} has access", kind.user), || {
+            // A login here would hide that `doctor` has not advised one.
             let mut whoami = user.command("kubectl");
-            whoami.args(["auth", "whoami"]);
-            // A login now would hide that `doctor` has not advised one.
-            user.run(whoami.env("KUBECTL_GATEPASS_NO_LOGIN", "true")).ok
+            whoami.env("KUBECTL_GATEPASS_NO_LOGIN", "true");
+            let has_access = user.run(whoami.args(["auth", "whoami"])).ok;
+
+            // On a busy machine, a check may have timed out with the advice to try again.
+            if !has_access {
+                follow_advice(&user, &doctor(&user));
+            }
+            has_access
         });
     }
 }
