@@ -230,6 +230,8 @@ fn only_permanent_errors_discard_refresh_token() {
         (401, "{\"error\": \"invalid_client\"}"),
         (403, "{\"error\": \"invalid_grant\"}"),
         (404, "{\"error\": \"invalid_grant\"}"),
+        (404, "{\"error\": \"invalid_request\"}"),
+        (404, "{\"error\": \"invalid_token\"}"),
     ] {
         offset += 2 * HOUR;
         set_clock(&world, offset);

@@ -5,10 +5,12 @@
 //! survives a restore of the provider, although both look the same from outside.
 
 /// The error codes that refuse the grant or the client even with status 404.
-const REFUSALS: [&str; 4] = [
+const REFUSALS: [&str; 6] = [
     "access_denied",
     "invalid_client",
     "invalid_grant",
+    "invalid_request",
+    "invalid_token",
     "unauthorized_client",
 ];
 
@@ -62,6 +64,8 @@ mod tests {
         for (status, error, expected) in [
             (400, Some("invalid_request"), Failure::Refusal),
             (404, Some("invalid_grant"), Failure::Refusal),
+            (404, Some("invalid_request"), Failure::Refusal),
+            (404, Some("invalid_token"), Failure::Refusal),
             (404, Some("Realm does not exist"), Failure::NotFound),
             (404, Some("Not Found"), Failure::NoRoute),
             (404, Some("not_found"), Failure::NoRoute),
