@@ -178,6 +178,10 @@ fn zsh_keeps_the_access_at_any_depth() {
         assert_eq!(words_under(&alice, LEND, &script), expected);
     }
 
+    // This shell is interactive, but never shows a prompt.
+    let script = format!("echo '{CONTEXT}' >script; zsh -i script");
+    assert_eq!(words_under(&alice, LEND, &script), ".zshenv .zshrc lent");
+
     let nested = format!("zsh -lc \"zsh -c '{CONTEXT}'\"");
     let words = words_under(&alice, SUDO, &nested);
     assert_eq!(words, ".zshenv .zprofile .zlogin .zshenv sudo");
