@@ -59,7 +59,9 @@ pub fn renew_streams(target: &TargetOptions, job: &Job, system: &System<'_>) -> 
     let context = AuthContext { route, ..context }.pinned()?;
 
     let key = job.key(&context, &env, caller.as_ref());
-    let Some(claim) = Registry::new(&store, context.credential_entry()).claim(key) else {
+    let registry = Registry::new(&store, context.credential_entry());
+    let Some(claim) = registry.claim(key) else {
+        registry.add_sharer(key, job.parent);
         return Ok(());
     };
 

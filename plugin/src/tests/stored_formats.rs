@@ -7,12 +7,14 @@ use std::os::unix::fs::PermissionsExt as _;
 use aws_lc_rs::digest::{SHA256, digest};
 use data_encoding::{BASE64, HEXLOWER};
 use gatepass_client::auth::context::AuthContext;
+use gatepass_client::auth::renewal_process::{Registry, Standing};
+use gatepass_client::auth::streams::{RenewalStatus, Role};
 use gatepass_client::config::settings::{ConfigFile, Environment, Settings};
 use gatepass_client::config::trusted_issuers::TrustedIssuer;
 use gatepass_client::keys::SessionKey;
 use gatepass_client::os::paths::{Paths, create_private_dir};
 use gatepass_client::session::Session;
-use gatepass_client::testing::fake_home::FakeUi;
+use gatepass_client::testing::fake_home::{FakeHome, FakeUi, UNREACHABLE_URL};
 use gatepass_client::testing::fixtures::FixedClock;
 use serde_json::{Value, json};
 use time::macros::datetime;
@@ -48,6 +50,46 @@ const ATTEMPTS: &str = r#"{
 }"#;
 const SESSION: &str = r#"{"version":1,"subject":"id-of-alice","key":"KEY","salt":[0,0,0,0,107,42,162,172,125,169,253,101,155,208,131,2,149,199,79,156,226,161,102,200,149,4,240,7,31,68,51,135],"loginToken":"login-token","loginTokenIat":1797956269,"loginTokenExp":1797956869,"scopes":["openid","offline_access","profile","groups"],"refreshToken":"refresh-token","tokenEndpoint":"https://idp.example.com/token"}"#;
 const CREDENTIAL: &str = r#"{"version":1,"certificate":"CERTIFICATE","key":"KEY","pass":null,"firstCertificate":null,"login":"aXmcr-DFupnOLIWp7jzEumB6zngB8DZAuUlQMXUBCY0","notAfter":1797956869,"obtained":1797956269,"renewAt":1797956750,"offset":0,"credentialId":"X509SHA256=c4e04bad20a3eda488581f0eb12b3a7d8e737e4de25bac905bc9d77eb0ec53fb","username":"alice","uid":"ovnvyrey4cxc5fdnrczljh3lbq","groups":["dev"],"session":"ovnvyrey4cxc5fdnrczljh3lbq-x2qg6z2stp4bfjpe5meugrhvia","sessionEnd":"2026-12-23T04:17:48Z","clusters":[]}"#;
+
+/// One report in `renewals.json`. Release 0.10.0 wrote neither `standing` nor `sharers`.
+const RENEWAL_REPORT: &str = r#"{
+    "pid": 4242, "credentialId": "X509SHA256=c4e0", "progress": {"openRequests": 1},
+    "standing": {"session": "ovnv-x2qg", "firstExpiry": 1797956869, "isParentRunning": true}, "sharers": [4243]
+}"#;
+
+#[test]
+fn reads_the_standing_of_other_renewal_processes() {
+    let home = FakeHome::new(UNREACHABLE_URL, false);
+    let ctx = home.context();
+    let registry = Registry::new(ctx.store, ctx.credential_entry());
+    let [mut own, _others @ ..] = [0, 1, 2, 3, 4].map(|key| registry.claim(key).unwrap());
+    let progress = RenewalStatus {
+        open_requests: Some(1),
+        failure: None,
+    };
+    own.report("id", &progress);
+    let standing = Standing {
+        session: "ovnv-x2qg".into(),
+        first_expiry: LOGIN_TIME,
+        is_parent_running: true,
+    };
+
+    let path = ctx.store.metadata_dir().join("renewals.json");
+    let mut file: Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
+    let reports = file.as_object_mut().unwrap().values_mut().next().unwrap();
+    for key in ["1", "2", "3", "4"] {
+        reports[key] = RENEWAL_REPORT.parse().unwrap();
+    }
+    let expected = reports["1"].clone();
+    fs::write(&path, file.to_string()).unwrap();
+
+    let role = own.role(&standing, LOGIN_TIME + Duration::HOUR);
+
+    assert_eq!(role, Role::Redundant);
+    let file: Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
+    let reports = file.as_object().unwrap().values().next().unwrap();
+    assert_eq!(reports["1"], expected);
+}
 
 #[test]
 fn reads_the_tenant_of_a_session_and_of_a_trusted_issuer() {

@@ -84,7 +84,11 @@ impl Job {
     /// Starts a process for this job, unless one is running.
     pub fn start(&self, ctx: &AuthContext<'_>, env: &Environment, caller: Option<&Process>) {
         let key = self.key(ctx, env, caller);
-        if Registry::new(ctx.store, ctx.credential_entry()).is_running(key) {
+        let registry = Registry::new(ctx.store, ctx.credential_entry());
+        if registry.is_running(key) {
+            if caller.is_none() {
+                registry.add_sharer(key, self.parent);
+            }
             return;
         }
 

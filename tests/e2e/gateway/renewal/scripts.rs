@@ -1,6 +1,7 @@
 //! The background processes that scripts and client libraries share.
 
 use std::fs;
+use std::process::Command;
 
 use harness::client::library::Library;
 use harness::client::machine::{Browser, Keyring, Machine, kubeconfig};
@@ -61,31 +62,48 @@ fn process_that_outlives_a_script_does_not_have_its_secrets() {
 
 #[test]
 fn finished_scripts_leave_few_processes_and_a_running_program_keeps_its_own() {
-    let world = World::behind_gateway(&DIRS, "many-scripts");
+    assert_running_program_keeps_its_process("many-scripts", |_, _| {});
+}
+
+#[test]
+fn running_program_keeps_the_process_of_a_finished_script() {
+    assert_running_program_keeps_its_process("shared-process", |user, url| {
+        user.run(&mut script(user, url)).expect_ok();
+    });
+}
+
+/// A script that asks for a credential, and exits.
+fn script(user: &Machine, issuer_url: &str) -> Command {
+    let mut script = user.command("sh");
+    let text = "kubectl-gatepass get-credential --issuer $0; exit $?";
+    script.args(["-c", text, issuer_url]);
+    script
+}
+
+fn assert_running_program_keeps_its_process(name: &'static str, before: fn(&Machine, &str)) {
+    let world = World::behind_gateway(&DIRS, name);
     let issuer = &world.issuer;
-    let (sara, clock) = user_with_clock(&world, "sara");
+    let (user, clock) = user_with_clock(&world, name);
+    before(&user, &issuer.url);
 
     // The test itself is the program that keeps running.
-    sara.get_credential(issuer).expect_ok();
-    let of_running_program = background_process(&sara);
-    sara.forget_credential();
+    user.get_credential(issuer).expect_ok();
+    let of_running_program = background_process(&user);
+    user.forget_credential();
 
     for number in 0..7 {
-        let mut script = sara.command("sh");
-        script
-            .args(["-c", "kubectl-gatepass get-credential --issuer $0; exit $?"])
-            .arg(&issuer.url)
-            .env("SSH_AUTH_SOCK", sara.dir.join(format!("agent.{number}")));
-        sara.run(&mut script).expect_ok();
+        let mut script = script(&user, &issuer.url);
+        script.env("SSH_AUTH_SOCK", user.dir.join(format!("agent.{number}")));
+        user.run(&mut script).expect_ok();
     }
-    let mut watch = sara.start_kubectl(&WATCH);
+    let mut watch = user.start_kubectl(&WATCH);
     wait_for_streams(issuer, 1);
     assert_eq!(processes_for(issuer).len(), 1 + 7 + 1);
 
     // The first credentials have expired, but the grace period has not.
-    let expired = credential_id(&sara);
+    let expired = credential_id(&user);
     clock.set(DUE + 100);
-    wait_for_renewal(&sara, &expired);
+    wait_for_renewal(&user, &expired);
     clock.set(DUE + 100 + DUE);
 
     until("four processes remain beside kubectl's", || {

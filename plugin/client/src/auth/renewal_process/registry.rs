@@ -8,7 +8,7 @@
 //! cannot use the kernel keyring, also share these locks. One container's process can then keep
 //! another's from renewing an open shell.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
@@ -37,6 +37,9 @@ pub(super) struct Report {
     /// Only a process without a caller has this, once it has tried to reach the gateway.
     #[serde(skip_serializing_if = "Option::is_none")]
     standing: Option<Standing>,
+    /// The IDs of the programs that found the process running. Their plugins write this member.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    sharers: BTreeSet<u32>,
 }
 
 /// What ranks a process without a caller, beside its progress.
@@ -47,7 +50,8 @@ pub struct Standing {
     /// The expiry of the credential for which the process was started.
     #[serde(with = "seconds")]
     pub first_expiry: OffsetDateTime,
-    /// Whether the program that asked for that credential still runs.
+    /// Whether the program that asked for that credential, or one that shares the process, still
+    /// runs.
     pub is_parent_running: bool,
 }
 
@@ -60,7 +64,7 @@ impl Standing {
 
     /// A process may reach the gateway and yet be unable to renew, because its SSH agent has gone
     /// with its script. So the process of a running program never gives way to those of finished
-    /// ones. Only the program that has started a process counts, and not those that share it.
+    /// ones.
     fn may_rely_on(&self, other: &Self) -> bool {
         self.session == other.session && (other.is_parent_running || !self.is_parent_running)
     }
@@ -85,6 +89,24 @@ impl<'a> Registry<'a> {
         reports
             .get(&key)
             .is_some_and(|report| self.is_alive(key, report))
+    }
+
+    /// Records that a program depends on the process of this key, which another has started.
+    pub fn add_sharer(&self, key: u64, pid: u32) {
+        if self.sharers(key).contains(&pid) {
+            return;
+        }
+
+        self.update(|reports| {
+            if let Some(report) = reports.get_mut(&key) {
+                report.sharers.retain(|other| may_be_running(*other));
+                report.sharers.insert(pid);
+            }
+        });
+    }
+
+    fn sharers(&self, key: u64) -> BTreeSet<u32> {
+        self.read().remove(&key).unwrap_or_default().sharers
     }
 
     /// The reports of the processes that are running, and of those that have exited.
@@ -165,6 +187,10 @@ impl<'a> Registry<'a> {
     }
 }
 
+fn may_be_running(pid: u32) -> bool {
+    !matches!(Process::find(pid), Ok(None))
+}
+
 /// The current process's entry in the [`Registry`]. Dropping it frees the key.
 pub struct Claim<'a> {
     registry: Registry<'a>,
@@ -195,6 +221,17 @@ impl Claim<'_> {
         if self.report.progress == RenewalStatus::default() {
             return Role::Needed;
         }
+
+        let is_shared = || {
+            self.registry
+                .sharers(self.key)
+                .into_iter()
+                .any(may_be_running)
+        };
+        let standing = &Standing {
+            is_parent_running: standing.is_parent_running || is_shared(),
+            ..standing.clone()
+        };
         if self.report.standing.as_ref() != Some(standing) {
             self.report.standing = Some(standing.clone());
             self.save();
@@ -219,7 +256,13 @@ impl Claim<'_> {
     }
 
     fn save(&self) {
-        self.registry
-            .update(|reports| reports.insert(self.key, self.report.clone()));
+        self.registry.update(|reports| {
+            let sharers = reports.remove(&self.key).unwrap_or_default().sharers;
+            let report = Report {
+                sharers,
+                ..self.report.clone()
+            };
+            reports.insert(self.key, report)
+        });
     }
 }

@@ -202,7 +202,7 @@ struct Shared {
 }
 
 impl Shared {
-    /// A process that works, and whose script has ended.
+    /// A healthy process whose parent has exited.
     fn with_first_expiry(seconds: i64) -> Self {
         Self {
             progress: RenewalStatus {
@@ -282,5 +282,29 @@ fn process_gives_way_only_to_those_that_it_can_rely_on() {
         let _others = [1, 2, 3, 4].map(|key| start(key, 200, others_changes));
 
         assert_eq!(start(5, 100, own_changes).0, expected, "case {index}");
+    }
+}
+
+#[test]
+fn process_stays_while_a_program_that_shares_it_runs() {
+    const EXITED: u32 = i32::MAX.unsigned_abs();
+    let home = FakeHome::new(UNREACHABLE_URL, false);
+    let ctx = home.context();
+    let registry = Registry::new(ctx.store, ctx.credential_entry());
+    let _others = [1, 2, 3, 4].map(|key| {
+        let mut claim = registry.claim(key).unwrap();
+        (Shared::with_first_expiry(200).role(&mut claim), claim)
+    });
+
+    for (sharers, expected) in [
+        ([EXITED, EXITED], Role::Redundant),
+        ([std::process::id(), EXITED], Role::Needed),
+    ] {
+        let mut claim = registry.claim(5).unwrap();
+        for pid in sharers {
+            registry.add_sharer(5, pid);
+        }
+
+        assert_eq!(Shared::with_first_expiry(100).role(&mut claim), expected);
     }
 }
