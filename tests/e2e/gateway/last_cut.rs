@@ -149,7 +149,9 @@ fn doctor_says_why_a_login_is_needed_and_starts_none() {
     edna.whoami();
     world.idp.set(&json!({"disabled": ["edna"]}));
     edna.forget_credential();
-    clock.set(125);
+
+    // For an hour after a login page has opened, a command without a terminal opens none anyway.
+    clock.set(3700);
 
     let line = doctor_line(&edna, "kubeconfig")
         .expect("a line")
