@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use gatepass_client::config::settings::Environment;
 
 /// Text that selects other startup files, or sets the variables of the current directory.
-const INDIRECT_CHANGES: [&str; 3] = ["ZDOTDIR=", "ZDOTDIR:=", "direnv export"];
+const INDIRECT_CHANGES: [&str; 4] = ["ZDOTDIR=", "ZDOTDIR:=", "direnv export", "mise"];
 
 /// Programs whose output sets no scoped variable, each with its first argument.
 const HARMLESS_TO_EVALUATE: [(&str, &str); 4] = [
@@ -165,11 +165,13 @@ fn is_harmless_to_evaluate(arguments: &[&str]) -> bool {
     call.is_some_and(|call| HARMLESS_TO_EVALUATE.contains(&call))
 }
 
-/// Recognizes `export $(cat .env)` and `export "$line"`.
+/// Recognizes `export "$line"` and `export A=1 $(cat .env)`.
 fn has_computed_name(arguments: &[&str]) -> bool {
     let first = arguments.iter().find(|word| !word.starts_with('-'));
     let name = first.and_then(|word| word.split('=').next());
-    name.is_some_and(|name| name.contains(['$', '`']))
+    let is_substitution = |word: &&str| *word == "$" || word.starts_with('`');
+
+    name.is_some_and(|name| name.contains(['$', '`'])) || arguments.iter().any(is_substitution)
 }
 
 #[cfg(unix)]

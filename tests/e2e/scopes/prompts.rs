@@ -108,7 +108,7 @@ fn bash_leaves_the_users_prompt_command_working() {
     let (_world, alice) = logged_in("prompt-command");
     let own = r#"set -u; own() { echo "status=$?"; }; PROMPT_COMMAND="own;${PROMPT_COMMAND-}""#;
 
-    for bashrc in [own, &format!("{own}; readonly PROMPT_COMMAND")] {
+    for bashrc in [own, &format!("{own}; readonly PROMPT_COMMAND; set -e")] {
         write_dotfile(&alice, ".bashrc", bashrc);
 
         let screen = type_in(&alice, "bash", &["(exit 7)", "bash --norc", "exit"]);

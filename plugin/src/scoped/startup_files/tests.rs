@@ -61,6 +61,8 @@ fn finds_a_change_in_a_file_and_in_those_that_it_sources() {
         "export ZDOTDIR=~/zsh",
         ": ${ZDOTDIR:=~/zsh}",
         r#"eval "$(direnv export zsh)""#,
+        r#"eval "$(mise activate zsh)""#,
+        "plugins=(git mise)",
         ". ~/.profile",
         r#"[[ -f ~/.exports ]]&&\. "$HOME"/.exports"#,
         "if true; then\tsource ${HOME}/.exports; fi",
@@ -96,6 +98,7 @@ fn hidden_code_counts_only_in_a_strict_search() {
         r#"emulate zsh -c "$(tool env)""#,
         "autoload -Uz exports && exports",
         "export $(xargs <~/.env)",
+        "export EDITOR=vi $(xargs <~/.env)",
         r#"while read name value; do typeset -x "$name=$value"; done <~/.env"#,
     ] {
         assert_eq!(verdicts(text, &env), [true, false], "{text}");
