@@ -111,7 +111,11 @@ fn bash_leaves_the_users_prompt_command_working() {
     for bashrc in [own, &format!("{own}; readonly PROMPT_COMMAND; set -e")] {
         write_dotfile(&alice, ".bashrc", bashrc);
 
-        let screen = type_in(&alice, "bash", &["(exit 7)", "bash --norc", "exit"]);
+        let screen = type_in(
+            &alice,
+            "bash",
+            &["set +e", "(exit 7)", "bash --norc", "exit"],
+        );
         assert_contains(&screen, "status=7");
         assert!(!screen.contains("bash: "), "{screen}");
     }
