@@ -89,7 +89,11 @@ fn assert_running_program_keeps_its_process(name: &'static str, before: fn(&Mach
     // The test itself is the program that keeps running.
     user.get_credential(issuer).expect_ok();
     let of_running_program = background_process(&user);
+
+    // The scripts' credential expires later, so their processes would otherwise rank higher.
+    let later = 60;
     user.forget_credential();
+    clock.set(later);
 
     for number in 0..7 {
         let mut script = script(&user, &issuer.url);
@@ -102,9 +106,9 @@ fn assert_running_program_keeps_its_process(name: &'static str, before: fn(&Mach
 
     // The first credentials have expired, but the grace period has not.
     let expired = credential_id(&user);
-    clock.set(DUE + 100);
+    clock.set(later + DUE + 100);
     wait_for_renewal(&user, &expired);
-    clock.set(DUE + 100 + DUE);
+    clock.set(later + DUE + 100 + DUE);
 
     until("four processes remain beside kubectl's", || {
         processes_for(issuer).len() == 4 + 1
