@@ -145,7 +145,10 @@ fn readiness(targets: &KitTargets<'_>) -> String {
     } else {
         "May not work now"
     };
-    match targets.all.iter().find_map(KitTarget::problem) {
+
+    // A kit for an API server does not need the gateway, although it is probed there too.
+    let required = targets.all.iter().filter(|target| target.is_required);
+    match required.chain(&targets.all).find_map(KitTarget::problem) {
         Some(problem) => format!("{verdict}: {}", problem.reason),
         None => verdict.into(),
     }

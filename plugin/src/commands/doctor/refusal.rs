@@ -22,6 +22,8 @@ pub(super) enum Verdict {
     Unknown,
 }
 
+/// Only the timeouts of the renewal's own requests limit this. Cancelling a refresh could lose a
+/// rotated refresh token.
 pub(super) async fn ask_issuer(target: &Target, store: &Store, system: &System<'_>) -> Verdict {
     match Box::pin(renew(target, store, system)).await {
         Ok(()) => Verdict::Renewed,
