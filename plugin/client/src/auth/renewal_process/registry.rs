@@ -61,6 +61,13 @@ impl Standing {
         let is_working = progress.open_requests.is_some() && progress.failure.is_none();
         (is_working, self.is_parent_running, self.first_expiry, key)
     }
+
+    /// A process may reach the gateway and yet be unable to renew, because its SSH agent has gone
+    /// with its script. So the process of a running program never gives way to those of finished
+    /// ones.
+    fn may_rely_on(&self, other: &Self) -> bool {
+        self.session == other.session && (other.is_parent_running || !self.is_parent_running)
+    }
 }
 
 /// The reports of one credential's processes, by key.
@@ -207,9 +214,8 @@ impl Claim<'_> {
         self.save();
     }
 
-    /// Records the standing of a process without a caller. That process is redundant if its
-    /// programs have exited, its first credential has expired, and enough running processes of its
-    /// session outrank it.
+    /// Records the standing of a process without a caller. That process is redundant if its first
+    /// credential has expired, and enough running processes of its session outrank it.
     pub fn role(&mut self, standing: &Standing, now: OffsetDateTime) -> Role {
         // No other process may rely on this one before it has tried to reach the gateway.
         if self.report.progress == RenewalStatus::default() {
@@ -231,9 +237,7 @@ impl Claim<'_> {
             self.save();
         }
 
-        // A running program cannot rely on other processes, whose tunnels or SSH agents may end.
-        let is_orphan = !standing.is_parent_running && now > standing.first_expiry;
-        if is_orphan && self.count_outranking(standing) >= MAX_SHARED_PROCESSES {
+        if now > standing.first_expiry && self.count_outranking(standing) >= MAX_SHARED_PROCESSES {
             return Role::Redundant;
         }
         Role::Needed
@@ -243,7 +247,7 @@ impl Claim<'_> {
         let own_rank = own.rank(&self.report.progress, self.key);
         let outranks = |(key, report): &(u64, Report)| {
             let is_higher = report.standing.as_ref().is_some_and(|other| {
-                own.session == other.session && other.rank(&report.progress, *key) > own_rank
+                own.may_rely_on(other) && other.rank(&report.progress, *key) > own_rank
             });
             *key != self.key && is_higher && self.registry.is_alive(*key, report)
         };

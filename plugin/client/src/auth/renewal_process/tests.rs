@@ -264,7 +264,7 @@ fn process_gives_way_only_to_those_that_it_can_rely_on() {
         (&[failing], &[untried], Role::Needed),
         (&[running], &[], Role::Needed),
         (&[running, failing], &[], Role::Needed),
-        (&[running], &[running], Role::Needed),
+        (&[running], &[running], Role::Redundant),
         (&[], &[running, older], Role::Redundant),
         (&[], &[running, failing], Role::Needed),
     ];
