@@ -236,7 +236,6 @@ fn cut_and_explain(world: &World, early_riser: Machine) {
         });
         let mut problems = doctor(&user);
         problems.retain(|line| line["state"] != "ok");
-        println!("{}: {:#}", kind.user, json!(problems));
         (kind, user, problems)
     });
 
